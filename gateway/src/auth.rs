@@ -15,11 +15,11 @@ use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::sigv4::{
     self, PendingVerification, Scope, SecretKey, StreamedBody, Verifier,
 };
+use hearth_core::account::ManagementRootKey;
 use hearth_core::ids::AccountId;
 use hearth_iam::access_key_purpose;
 use hearth_kit::{Caller, Identity};
 use hearth_lambda::codes;
-use hearth_node::config::Secret;
 use hearth_node::credentials::Session;
 use http::Uri;
 use http::header::{AUTHORIZATION, HeaderValue, ORIGIN};
@@ -32,13 +32,16 @@ use crate::iam::Iam;
 use crate::options::{Auth, Options};
 use crate::{proxy, session};
 
+const FORMER_ROOT_KEY: &str = "The security token included in the request is invalid. This root key was \
+    replaced: the operator gets the current one with `hearth root-key show`.";
+
 /// The authenticator of all requests and gRPC calls.
 #[derive(Debug)]
 pub(crate) struct Authenticator {
     mode: Auth,
     root: AccountId,
-    access_key_id: String,
-    secret: Secret,
+    /// The root key of the options. It applies until the first rotation.
+    initial_key: Arc<ManagementRootKey>,
     iam: Arc<Iam>,
     /// The names of the cluster's own services in credential scopes.
     services: Vec<&'static str>,
@@ -47,6 +50,10 @@ pub(crate) struct Authenticator {
 }
 
 /// The result of looking up an access key.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly every lookup finds a caller"
+)]
 enum AccessKeyLookup {
     /// The credentials are missing or not valid.
     Invalid,
@@ -134,8 +141,10 @@ impl Authenticator {
         Self {
             mode: options.auth,
             root,
-            access_key_id: options.access_key_id.clone(),
-            secret: options.secret_access_key.clone(),
+            initial_key: Arc::new(ManagementRootKey {
+                id: options.access_key_id.clone(),
+                secret: options.secret_access_key.0.clone(),
+            }),
             iam,
             verifiers: verifiers.collect(),
             services,
@@ -230,6 +239,9 @@ impl Authenticator {
                 let text = "Not all access keys and roles are known here yet. Try again.";
                 ApiError::service_unavailable(text).with_retry_after(1)
             }
+            AccessKeyLookup::Invalid if self.is_former_root_key(&access_key_id) => {
+                ApiError::new(codes::UNRECOGNIZED_CLIENT, FORMER_ROOT_KEY)
+            }
             AccessKeyLookup::Invalid | AccessKeyLookup::Caller(_) => error,
         })?;
         if service == "s3" {
@@ -286,16 +298,24 @@ impl Authenticator {
             if session.expires_ms <= unix_ms {
                 return (AccessKeyLookup::Expired, None);
             }
+            let origin = session.root_key_id.as_deref();
+            if origin.is_some_and(|id| !self.is_root_key(id)) {
+                return (self.missing(), None);
+            }
             let secret = session.secret().to_owned();
             return match session::caller(&session, directory) {
                 Some(caller) => (AccessKeyLookup::Caller(caller), Some(secret)),
                 None => (self.missing(), None),
             };
         }
-        let is_root = key.as_bytes().ct_eq(self.access_key_id.as_bytes());
-        if bool::from(is_root) {
-            let caller = Caller::root(self.root.clone());
-            return (AccessKeyLookup::Caller(caller), Some(self.secret.0.clone()));
+        let root_of = |account: AccountId| {
+            AccessKeyLookup::Caller(Caller {
+                root_key_id: Some(key.to_owned()),
+                ..Caller::root(account)
+            })
+        };
+        if let Some(own) = self.management_key(key) {
+            return (root_of(self.root.clone()), Some(own.secret.clone()));
         }
         let decrypt = |account: &AccountId, encrypted: &str| {
             String::from_utf8(vault.open(&access_key_purpose(account, key), encrypted)?).ok()
@@ -303,7 +323,7 @@ impl Authenticator {
         if let Some((account, encrypted)) = directory.root_of(key) {
             return match decrypt(&account, &encrypted) {
                 None => (AccessKeyLookup::Invalid, None),
-                secret => (AccessKeyLookup::Caller(Caller::root(account)), secret),
+                secret => (root_of(account), secret),
             };
         }
         let Some((account, user, encrypted)) = directory.user_of(key) else {
@@ -322,8 +342,31 @@ impl Authenticator {
             source: None,
             issued_ms: None,
             lacks_mfa: false,
+            root_key_id: None,
         };
         (AccessKeyLookup::Caller(caller), Some(secret))
+    }
+
+    /// Returns the management account's root key, if it has this id. No key is accepted before the
+    /// directory is complete, because a restart would otherwise revive a replaced one.
+    fn management_key(&self, id: &str) -> Option<Arc<ManagementRootKey>> {
+        let directory = &self.iam.directory;
+        if !directory.is_complete() {
+            return None;
+        }
+        let rotated = directory.management_root_key();
+        let current = rotated.as_ref().unwrap_or(&self.initial_key);
+        bool::from(id.as_bytes().ct_eq(current.id.as_bytes())).then(|| Arc::clone(current))
+    }
+
+    /// Whether an id is that of the current root key of any account.
+    fn is_root_key(&self, id: &str) -> bool {
+        self.management_key(id).is_some() || self.iam.directory.root_of(id).is_some()
+    }
+
+    fn is_former_root_key(&self, id: &str) -> bool {
+        let was_root = id == self.initial_key.id || id.starts_with(ManagementRootKey::ID_PREFIX);
+        was_root && self.management_key(id).is_none()
     }
 
     /// Returns the lookup result for an access key whose owner is not in the IAM directory.
@@ -393,12 +436,19 @@ mod tests {
     use hearth_iam::Vaults;
     use hearth_kit::{Directory, Mirror, Update, WatchedKind};
     use hearth_node::NodeEnv;
+    use hearth_node::config::Secret;
     use hearth_node::credentials::{MasterKey, SessionOwner, Vault};
 
     use super::*;
 
     pub(super) fn authenticator(auth: Auth) -> Authenticator {
-        with_mirror(auth).0
+        let (authenticator, mirror) = with_mirror(auth);
+        mirror.apply(Update {
+            begins: true,
+            completes: true,
+            ..Update::default()
+        });
+        authenticator
     }
 
     fn with_mirror(auth: Auth) -> (Authenticator, Arc<Mirror>) {
@@ -478,6 +528,7 @@ mod tests {
         let issued = Session::issue(
             "123456789012".to_owned(),
             SessionOwner::Root,
+            None,
             1,
             2,
             &auth.iam.vaults.sessions,
@@ -524,6 +575,29 @@ mod tests {
         ] {
             assert!(!is_taken(other), "{other}");
         }
+    }
+
+    #[test]
+    fn the_root_key_of_the_options_is_not_accepted_while_a_rotation_could_be_unknown() {
+        let (starting, _) = with_mirror(Auth::Sigv4);
+        let found = starting.find("AKID", None, 0);
+        assert!(matches!(found, (AccessKeyLookup::Unknown, None)));
+        let found = authenticator(Auth::Sigv4).find("AKID", None, 0);
+        assert!(matches!(found, (AccessKeyLookup::Caller(_), Some(_))));
+    }
+
+    #[test]
+    fn a_session_of_another_root_key_is_invalid_whenever_it_was_issued() {
+        let (auth, random) = (authenticator(Auth::Sigv4), NodeEnv::system().random);
+        let is_valid = |root_key_id: &str| {
+            let (account, origin) = (auth.root.to_string(), Some(root_key_id.to_owned()));
+            let vault = &auth.iam.vaults.sessions;
+            let issued = Session::issue(account, SessionOwner::Root, origin, 8, 9, vault, &random);
+            let issued = issued.unwrap();
+            let (_, secret) = auth.find(&issued.access_key_id, Some(&issued.token), 8);
+            secret.is_some()
+        };
+        assert!(is_valid("AKID") && !is_valid("AKIAFORMER"));
     }
 
     #[test]

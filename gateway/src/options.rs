@@ -293,7 +293,7 @@ region = "us-east-1"
 account_id = "000000000000"
 # "sigv4" checks AWS's signatures. "any" accepts everyone: only on loopback, for development. Default sigv4.
 auth = "sigv4"
-# Root credentials of the account; needed with sigv4. No default.
+# Root credentials of the account; needed with sigv4. `hearth root-key rotate` replaces them for good. No default.
 access_key_id = ""
 secret_access_key = ""
 # The domain at the end of function URLs (<id>.lambda-url.<region>.<url_domain>), if functions need one of

@@ -16,15 +16,6 @@ pub(crate) fn caller(session: &Session, directory: &Directory) -> Option<Caller>
         let found = directory.find(&account, &key);
         found.filter(|record| record.entity.id == id)
     };
-    // A new root key ends the sessions of the old one, which may have leaked.
-    if let SessionOwner::Root
-    | SessionOwner::Console { user: None }
-    | SessionOwner::Federated { user: None, .. } = session.whose
-        && let Some(record) = directory.account(&account)
-        && session.issued_ms < record.root_key.as_ref()?.created_ms
-    {
-        return None;
-    }
     let identity = match &session.whose {
         SessionOwner::Root | SessionOwner::Console { user: None } => Identity::Root,
         SessionOwner::User { name, id }
@@ -85,6 +76,7 @@ pub(crate) fn caller(session: &Session, directory: &Directory) -> Option<Caller>
             session.whose,
             SessionOwner::Root | SessionOwner::User { .. }
         ),
+        root_key_id: session.root_key_id.clone(),
     })
 }
 

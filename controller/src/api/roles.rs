@@ -157,6 +157,7 @@ impl CredentialIssuer {
             let issued = Session::issue(
                 function.account.to_string(),
                 owner,
+                None,
                 now_ms,
                 now_ms + LIFE_MS,
                 vault,

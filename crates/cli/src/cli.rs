@@ -125,6 +125,11 @@ pub(crate) enum Command {
     ///
     /// It needs the same variables as `hearth try`.
     Accounts(AccountsArgs),
+    /// Replace the root key of the management account, or show it.
+    RootKey {
+        #[command(subcommand)]
+        command: crate::root_key::RootKeyCommand,
+    },
     /// Show the usage of a month and what it costs.
     ///
     /// It needs the same variables as `hearth try`.

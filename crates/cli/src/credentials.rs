@@ -64,13 +64,16 @@ pub(crate) fn load_or_create(file: &Path, node_env: &NodeEnv) -> anyhow::Result<
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let credentials = generate(node_env);
-            let bytes = serde_json::to_vec_pretty(&credentials).context("encoding credentials")?;
-            write_atomic(file, &bytes, 0o600)
-                .with_context(|| format!("writing {}", file.display()))?;
+            save(file, &credentials)?;
             Ok(credentials)
         }
         Err(error) => Err(error).with_context(|| format!("reading {}", file.display())),
     }
+}
+
+pub(crate) fn save(file: &Path, credentials: &Credentials) -> anyhow::Result<()> {
+    let bytes = serde_json::to_vec_pretty(credentials).context("encoding credentials")?;
+    write_atomic(file, &bytes, 0o600).with_context(|| format!("writing {}", file.display()))
 }
 
 /// Returns the key pair that is stored in a credentials file, if there is one.

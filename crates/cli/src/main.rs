@@ -24,6 +24,7 @@ mod members;
 mod networks;
 mod nodes;
 mod role;
+mod root_key;
 mod runtime;
 mod status;
 mod storage;
@@ -133,6 +134,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Forget(args) => nodes::forget(args).await,
         Command::Label(args) => trust::labels::run(args).await,
         Command::Revoke(args) => trust::revoke::run(args).await,
+        Command::RootKey { command } => Box::pin(root_key::run(command)).await,
         Command::Try(args) => trial::run(args).await,
         Command::Accounts(args) => accounts::run(args).await,
         Command::Usage(args) => usage::run(args).await,

@@ -24,7 +24,7 @@ const UPLOAD_LIMIT: Duration = Duration::from_secs(600);
 #[derive(Debug)]
 pub(crate) struct OperatorStore {
     pub(crate) channel: ClusterChannel,
-    cluster_id: String,
+    pub(crate) cluster_id: String,
 }
 
 impl OperatorStore {

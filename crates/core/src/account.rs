@@ -42,8 +42,34 @@ pub struct RootKey {
     pub id: String,
     /// The secret access key. Gateways encrypt it, so controllers cannot read it.
     pub encrypted_secret: String,
-    /// The time of creation, in milliseconds since 1970. Older sessions of the root user are invalid.
-    pub created_ms: u64,
+}
+
+/// The management account's root key after a rotation. It replaces the one in the gateways'
+/// options. It is a document of the platform's account, so no client can read or change it.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ManagementRootKey {
+    pub id: String,
+    /// The secret access key. The encryption of the controllers' storage protects it.
+    pub secret: String,
+}
+
+impl ManagementRootKey {
+    /// The name of the document.
+    pub const NAME: &'static str = "management";
+    /// The start of the id, by which gateways recognize a former root key and explain its rejection.
+    pub const ID_PREFIX: &'static str = "AKIAROOT";
+}
+
+impl DocumentType for ManagementRootKey {
+    const KIND: &'static str = "organizations/root-key";
+}
+
+impl std::fmt::Debug for ManagementRootKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ManagementRootKey")
+            .field("id", &self.id)
+            .finish_non_exhaustive()
+    }
 }
 
 /// A member account. The record is a document of the account that it describes.

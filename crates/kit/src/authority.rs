@@ -521,6 +521,7 @@ mod tests {
             source: None,
             issued_ms: Some(issued_ms),
             lacks_mfa: false,
+            root_key_id: None,
         }
     }
 

@@ -22,6 +22,8 @@ pub struct Caller {
     /// Whether the credentials come from `GetSessionToken`. They cannot call IAM without MFA, and
     /// Hearth has no MFA devices.
     pub lacks_mfa: bool,
+    /// The id of the root key that signed the request, or from which its session comes.
+    pub root_key_id: Option<String>,
 }
 
 /// The caller's identity within the account.
@@ -97,6 +99,7 @@ impl Caller {
             source: None,
             issued_ms: None,
             lacks_mfa: false,
+            root_key_id: None,
         }
     }
 

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-use hearth_core::account::{AccountRecord, AccountState};
+use hearth_core::account::{AccountRecord, AccountState, ManagementRootKey};
 use hearth_core::iam::{IamEntity, IamKey, IamKind, aws_policies, policy_key_from_arn};
 use hearth_core::ids::AccountId;
 use hearth_core::policy::Policy;
@@ -80,6 +80,14 @@ impl WatchedDocument for AccountRecord {
     }
 }
 
+impl WatchedDocument for ManagementRootKey {
+    type View = Self;
+
+    fn view(found: StoredDocument<Self>) -> Self {
+        found.value
+    }
+}
+
 impl Mirror {
     /// Returns the record of a member account.
     pub fn account(&self, account: &AccountId) -> Option<Arc<AccountRecord>> {
@@ -123,6 +131,12 @@ impl Directory {
     /// Returns the record of a member account.
     pub fn account(&self, account: &AccountId) -> Option<Arc<AccountRecord>> {
         self.0.account(account)
+    }
+
+    /// Returns the management account's root key, if it was ever rotated.
+    pub fn management_root_key(&self) -> Option<Arc<ManagementRootKey>> {
+        self.0
+            .get::<ManagementRootKey>(&AccountId::platform(), ManagementRootKey::NAME)
     }
 
     /// Returns the member account whose root user has an access key, and the key's encrypted secret.

@@ -12,7 +12,7 @@ use std::sync::LazyLock;
 
 pub use accounts::all as all_accounts;
 use hearth_aws_protocol::model::{Model, Operation};
-use hearth_core::account::{AccountRecord, AccountState, ORGANIZATION_ID};
+use hearth_core::account::{AccountRecord, AccountState, ManagementRootKey, ORGANIZATION_ID};
 use hearth_core::ids::AccountId;
 use hearth_kit::{
     AuthorizeFuture, Context, Error, InputMembers, SerializedOutput, Service, StoredDocument,
@@ -53,6 +53,7 @@ pub fn service() -> Service {
             })
         })
         .with_watched::<AccountRecord>()
+        .with_watched::<ManagementRootKey>()
         .with_periodic_task(|cx| Box::pin(create::delete_old_requests(cx)))
         .on(create::create_account)
         .on(create::describe_status)

@@ -203,7 +203,6 @@ async fn create_root_key(
     );
     let key = RootKey {
         id,
-        created_ms: cx.platform.unix_ms(),
         encrypted_secret: encrypted
             .ok_or_else(|| Error::internal_failure("The key cannot be encrypted."))?,
     };

@@ -289,6 +289,7 @@ pub(super) fn issue(
     let issued = Session::issue(
         account,
         owner,
+        cx.caller.root_key_id.clone(),
         now_ms,
         expires_ms,
         &vaults.sessions,

@@ -1,6 +1,7 @@
 """The master key and the root key are independent: the first protects the data, and the second only signs requests."""
 
 import contextlib
+import json
 import subprocess
 
 import boto3
@@ -8,8 +9,8 @@ import botocore.config
 import pytest
 from botocore.exceptions import ClientError
 
-from support.at_rest import restored
-from support.harness import HEARTH, Cluster, create, invoke
+from support.at_rest import holders, restored
+from support.harness import HEARTH, Cluster, create, invoke, until
 from support.rolling import Balanced, create_functions
 
 APP = {"app.py": "import os\ndef handler(event, context):\n    return os.environ['PASSWORD']\n"}
@@ -99,3 +100,75 @@ def test_a_backup_needs_only_the_master_key_and_a_former_one_only_decrypts(tmp_p
         (data / "master.key").write_text("k" * 32 + "," + master_key)
         items.check(new.start())
         assert not is_accepted(new, session)
+
+
+class UserOf:
+    """A cluster whose clients have a user's key, which no rotation affects."""
+
+    def __init__(self, cluster, key):
+        self.nodes, self.info = cluster.nodes, cluster.info
+        self.info |= {"access_key_id": key["AccessKeyId"], "secret_access_key": key["SecretAccessKey"]}
+
+    client = Cluster.client
+
+
+def sessions_of(cluster, root):
+    """Each kind of session that a root key can create. The last comes from another session."""
+    sts, role = client(cluster, root), {"RoleArn": "arn:aws:iam::000000000000:role/admin", "RoleSessionName": "name"}
+    assumed = sts.assume_role(**role)["Credentials"]
+    chained = client(cluster, assumed).assume_role(**role)
+    others = [sts.get_session_token(), sts.get_federation_token(Name="name"), chained]
+    return [assumed, *(response["Credentials"] for response in others)]
+
+
+def test_the_root_key_is_replaced_under_load_and_for_good(tmp_path):
+    file, data = tmp_path / "backup.tar", tmp_path / "c" / "data"
+    with contextlib.ExitStack() as cleanup:
+        cluster = Cluster(tmp_path / "c", gateways=2).start()
+        cleanup.callback(cluster.stop)
+        items, iam = Data(cluster), cluster.client(service="iam")
+        create_functions(cluster)
+        admin = "arn:aws:iam::aws:policy/AdministratorAccess"
+        trust = {"Effect": "Allow", "Principal": {"AWS": "000000000000"}, "Action": "sts:AssumeRole"}
+        iam.create_role(
+            RoleName="admin", AssumeRolePolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": [trust]})
+        )
+        iam.attach_role_policy(RoleName="admin", PolicyArn=admin)
+        iam.attach_user_policy(UserName="u", PolicyArn=admin)
+        until(lambda: client(cluster, items.user, "lambda", 1).list_functions(), "the other gateway has the policy")
+        root = {"AccessKeyId": cluster.info["access_key_id"], "SecretAccessKey": cluster.info["secret_access_key"]}
+        former = []
+        with Balanced(UserOf(cluster, items.user), "load") as load:
+            # The second rotation replaces a key that is in no gateway's options.
+            for _ in range(2):
+                keys = [root, *sessions_of(cluster, root)]
+                assert all(is_accepted(cluster, key, 1) for key in keys)
+                load.more(20)
+                root = json.loads(hearth("root-key", "rotate", "--json", "--data-dir", data))
+                until(lambda: is_accepted(cluster, root, 0) and is_accepted(cluster, root, 1), "the new key works")
+                assert not any(is_accepted(cluster, key, gateway) for key in keys for gateway in (0, 1))
+                with pytest.raises(ClientError, match="hearth root-key show"):
+                    client(cluster, keys[0]).get_caller_identity()
+                former += keys
+            load.more(20)
+        assert not load.failed and not load.failed_writes, (load.failed[:5], load.failed_writes[:5])
+        assert "#signin=" in hearth("console", "--data-dir", data)
+        assert root["SecretAccessKey"] in hearth("root-key", "show", "--data-dir", data)
+
+        # The supervisor starts the gateway with the first key again.
+        gateway = cluster.nodes("gateway")[0]
+        cluster.kill(gateway)
+        cluster.wait_restarted(gateway)
+        assert until(lambda: is_accepted(cluster, root), "the gateway is back")
+        assert not any(is_accepted(cluster, key) for key in former)
+
+        hearth("backup", file, "--data-dir", data)
+        cluster.stop()
+        assert holders(root["SecretAccessKey"], file, data / "controller-1") == []
+        hearth("restore", file, "--data-dir", tmp_path / "restored")
+        (tmp_path / "restored" / "master.key").write_text(cluster.master_key_file.read_text())
+        new = restored(tmp_path / "restored", tmp_path)
+        cleanup.callback(new.stop)
+        assert new.info["secret_access_key"] == root["SecretAccessKey"]
+        items.check(new)
+        assert not is_accepted(new, former[0])

@@ -108,6 +108,7 @@ pub(crate) async fn run(mut args: InitArgs) -> anyhow::Result<()> {
         membership.machine
     };
     setup::start(&machine).await?;
+    crate::root_key::refresh(&MembersArgs::of_this_machine()).await;
     let store = OperatorStore::connect(&MembersArgs::of_this_machine()).await?;
     distribution::publish_missing(&store, &bundled_runtimes()).await?;
     print_summary(&machine, &store).await

@@ -17,9 +17,9 @@ use super::logs;
 use super::plan::{ClusterPlan, PlannedNode, Role};
 use super::screen::{self, StartupProgress};
 use super::supervise::Pids;
-use crate::cli::UpArgs;
+use crate::cli::{MembersArgs, UpArgs};
 use crate::credentials::Credentials;
-use crate::show;
+use crate::{root_key, show};
 
 /// The longest wait for a newly created cluster to become ready.
 const FIRST_READY: Duration = Duration::from_secs(120);
@@ -87,6 +87,28 @@ impl ReadinessReporter<'_> {
     /// cluster has been reported ready.
     pub(crate) async fn when_ready(&self, pids: &Pids, node_env: &NodeEnv) -> anyhow::Result<()> {
         let seen = self.first_ready(pids, node_env).await?;
+        let at = MembersArgs {
+            data_dir: Some(self.args.data_dir.clone()),
+            ..MembersArgs::default()
+        };
+        let rotated = if self.known {
+            root_key::refresh(&at).await
+        } else {
+            None
+        };
+        let current = ReadinessReporter {
+            credentials: rotated.as_ref().unwrap_or(self.credentials),
+            ..*self
+        };
+        current.report(seen, pids, node_env).await
+    }
+
+    async fn report(
+        &self,
+        seen: NodeStatuses,
+        pids: &Pids,
+        node_env: &NodeEnv,
+    ) -> anyhow::Result<()> {
         self.write_ready_file(&seen)?;
         let text = screen::next_steps(self)
             + screen::localhost_note(self.args).await

@@ -1,6 +1,6 @@
 //! Temporary credentials: an access key id, a secret, and a token that any gateway of the cluster
-//! can read. None of them is stored, so a session cannot be revoked before it expires. The policies
-//! of its role are checked at each request.
+//! can read. None of them is stored, so a single session cannot be revoked before it expires. The
+//! policies of its role, and the root key that it comes from, are checked at each request.
 
 use std::fmt;
 
@@ -30,6 +30,10 @@ pub struct Session {
     pub issued_ms: u64,
     /// The end of the session, in milliseconds since 1970.
     pub expires_ms: u64,
+    /// The id of the root key that created this session, directly or through other sessions. The
+    /// session ends when that key is replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub root_key_id: Option<String>,
     secret: String,
 }
 
@@ -140,6 +144,7 @@ impl Session {
     pub fn issue(
         account: String,
         whose: SessionOwner,
+        root_key_id: Option<String>,
         issued_ms: u64,
         expires_ms: u64,
         vault: &Vault,
@@ -150,6 +155,7 @@ impl Session {
             whose,
             issued_ms,
             expires_ms,
+            root_key_id,
             secret: new_secret(random),
         };
         let access_key_id = new_key_id("ASIA", random);
@@ -187,7 +193,8 @@ mod tests {
             name: "u".into(),
             id: "AIDA".into(),
         };
-        let issue = || Session::issue("1".into(), whose.clone(), 8, 9, &vault, &random).unwrap();
+        let issue =
+            || Session::issue("1".into(), whose.clone(), None, 8, 9, &vault, &random).unwrap();
         let (one, other) = (issue(), issue());
         let read = Session::open(&one.access_key_id, &one.token, &vault).unwrap();
         assert_eq!(

@@ -158,7 +158,16 @@ fn issue_session(app: &App, signer: &Signer, parts: &Parts) -> Option<TemporaryC
         }
     };
     let (account, random) = (caller.account.to_string(), &app.node_env.random);
-    Session::issue(account, owner, issued_ms, expires_ms, vault, random)
+    let root_key_id = caller.root_key_id.clone();
+    Session::issue(
+        account,
+        owner,
+        root_key_id,
+        issued_ms,
+        expires_ms,
+        vault,
+        random,
+    )
 }
 
 async fn redeem(app: &Arc<App>, body: &[u8]) -> Result<(Caller, SessionCredentials), ApiError> {

@@ -196,6 +196,7 @@ mod tests {
             source: None,
             issued_ms: None,
             lacks_mfa: false,
+            root_key_id: None,
         };
         assert!(!may(&url(UrlAuth::AwsIam, &[]), Some(&user), false));
         let arn = user.arn();
