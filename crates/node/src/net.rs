@@ -18,8 +18,8 @@ use tonic::transport::server::Connected;
 
 use crate::listen::{self, ListenError};
 use crate::own_ports::PortMarker;
-use crate::tls::NodeName;
 use crate::tls::plain::{self, TlsMismatchLogFlag};
+use crate::tls::{NodeName, NodeRole};
 
 /// The maximum number of bytes that [`NetStream::peek`] reads. Most request heads are shorter.
 const PEEK_BYTES: usize = 4 << 10;
@@ -96,6 +96,15 @@ impl NetStream {
     pub(crate) fn with_caller(mut self, caller: Caller) -> Self {
         self.caller = caller;
         self
+    }
+
+    /// Checks that the other end is this node. A plaintext connection passes.
+    ///
+    /// # Errors
+    /// `PermissionDenied` if its certificate names another node.
+    pub fn check_peer(&self, role: NodeRole, id: u64) -> io::Result<()> {
+        crate::tls::access::check_claim(&self.caller, role, id)
+            .map_err(|reason| io::Error::new(io::ErrorKind::PermissionDenied, reason))
     }
 
     /// Makes the first read fail if the peer speaks TLS on this plaintext connection.

@@ -3,10 +3,12 @@
 
 use std::io;
 
+use hearth_core::ids::NodeId;
 use hearth_link::GatewayLink;
 use hearth_node::config::{HumanDuration, HumanSize};
 use hearth_node::grpc::{ChannelOptions, ClusterChannel, ClusterIdentity, channel};
 use hearth_node::net::SharedNet;
+use hearth_node::tls::NodeRole;
 use tonic::Status;
 
 /// The maximum size of a message between nodes. The largest are a page of functions, and an
@@ -37,9 +39,11 @@ impl Dialer {
     }
 
     /// Opens a link to a worker. Returns `None` if the worker accepts only gRPC.
-    pub(crate) async fn link(&self, addr: &str) -> io::Result<Option<GatewayLink>> {
+    pub(crate) async fn link(&self, worker: NodeId, addr: &str) -> io::Result<Option<GatewayLink>> {
         let limit = ChannelOptions::default().connect_timeout.0;
         let stream = tokio::time::timeout(limit, self.net.connect(addr)).await??;
+        // Another worker may have taken the address, and must not get this worker's payloads.
+        stream.check_peer(NodeRole::Worker, worker.0)?;
         hearth_link::connect(stream, self.identity.get().unwrap_or_default()).await
     }
 

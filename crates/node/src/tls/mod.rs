@@ -651,6 +651,16 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_caller_can_check_which_node_it_has_reached() {
+        let world = TlsFixture::new();
+        let (addr, _served) = serve(&world.tls(NodeRole::Controller)).await;
+        let net = calling(&world.tls(NodeRole::Worker));
+        let stream = net.connect(&addr.to_string()).await.unwrap();
+        assert!(stream.check_peer(NodeRole::Controller, 1).is_ok());
+        assert!(stream.check_peer(NodeRole::Controller, 2).is_err());
+    }
+
+    #[tokio::test]
     async fn replaced_files_are_taken_up_and_running_connections_go_on() {
         let world = TlsFixture::new();
         let (server, server_files) = world.tls_with_files(NodeRole::Controller);

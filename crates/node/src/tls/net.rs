@@ -14,7 +14,7 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, ReadBuf};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio_rustls::{LazyConfigAcceptor, TlsConnector, client, server};
+use tokio_rustls::{LazyConfigAcceptor, TlsConnector, client};
 use tracing::warn;
 
 use super::callers::{GUEST_LIMIT, GUESTS_MAX, PendingHandshakes, joining_connection};
@@ -167,7 +167,9 @@ async fn connect(
     match TlsConnector::from(config).connect(name, stream).await {
         Ok(mut stream) => {
             stream.get_mut().1.set_buffer_limit(WRITE_BYTES);
-            Ok(NetStream::new(OutboundTlsStream { stream, peer }, addr))
+            let callee = proven_identity(stream.get_ref().1)
+                .ok_or_else(|| io::Error::other("the node's certificate has no name"))?;
+            Ok(NetStream::new(OutboundTlsStream { stream, peer }, addr).with_caller(callee))
         }
         Err(error) => Err(peer.explain_error(&error)),
     }
@@ -303,7 +305,7 @@ async fn handshake(tls: &TlsInner, stream: NetStream, guests: Arc<Semaphore>) ->
         }
         Ok(mut stream) => {
             stream.get_mut().1.set_buffer_limit(WRITE_BYTES);
-            let caller = caller(&stream)?;
+            let caller = proven_identity(stream.get_ref().1)?;
             if let Caller::Node(name) = &caller
                 && tls.revoked.load().contains(name.as_ref())
             {
@@ -321,8 +323,9 @@ async fn handshake(tls: &TlsInner, stream: NetStream, guests: Arc<Semaphore>) ->
     }
 }
 
-fn caller(stream: &server::TlsStream<NetStream>) -> Option<Caller> {
-    let certificate = stream.get_ref().1.peer_certificates()?.first()?;
+/// Returns the node at the other end of a connection.
+fn proven_identity(connection: &rustls::CommonState) -> Option<Caller> {
+    let certificate = connection.peer_certificates()?.first()?;
     // The verifier has already parsed this certificate.
     let (name, _) = name_and_validity(certificate).ok()?;
     Some(Caller::Node(Arc::new(name)))

@@ -96,7 +96,7 @@ async fn exchange(
     worker: &Arc<Worker>,
     known: &mut HashSet<VersionKey>,
 ) -> io::Result<()> {
-    let Some(link) = invoker.parts.dialer.link(&worker.addr).await? else {
+    let Some(link) = invoker.parts.dialer.link(worker.id, &worker.addr).await? else {
         let frames = open_grpc(invoker, worker).await.map_err(io::Error::other)?;
         return read(invoker, worker, known, frames, None).await;
     };
