@@ -126,10 +126,12 @@ impl Catalog for CatalogService {
         &self,
         requests: Request<Streaming<pb::FollowRequest>>,
     ) -> Result<Response<Self::FollowStream>, Status> {
-        let place = self.acquire_slot()?;
+        let worker = calling_worker(&requests);
+        let own = worker.map(|worker| self.followers.admit(worker));
+        let place = (own.transpose()?, self.acquire_slot()?);
         let (updates, stream) = mpsc::channel(follow::UPDATES_MAX);
         let feed = follow::FollowFeed {
-            worker: calling_worker(&requests),
+            worker,
             consensus: self.consensus.clone(),
             freshness: self.freshness.clone(),
             followers: self.followers.clone(),

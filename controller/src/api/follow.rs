@@ -19,7 +19,7 @@ use hearth_core::name::FunctionName;
 use hearth_core::store::DocumentType as _;
 use hearth_proto::internal::v1 as pb;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::sync::{Notify, broadcast, mpsc};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, broadcast, mpsc};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
@@ -45,6 +45,8 @@ const IDLE: Duration = Duration::from_secs(1);
 const CREDENTIALS_BYTES: usize = 1_024;
 /// Interval at which credentials are checked for renewal, milliseconds.
 const ROLES_EVERY_MS: u64 = 60_000;
+/// The most streams of one worker. It needs one, but those of lost connections stay for a while.
+const WORKER_STREAMS_MAX: usize = 16;
 
 type Key = (AccountId, FunctionName);
 
@@ -98,9 +100,22 @@ pub(crate) struct Followers {
     index: Arc<Mutex<FollowerIndex>>,
     /// Count of IAM changes. It increases when a role may have been created, changed or deleted.
     iam_changes: Arc<AtomicU64>,
+    /// The free streams of each worker that has ever opened one.
+    streams: Arc<Mutex<BTreeMap<NodeId, Arc<Semaphore>>>>,
 }
 
 impl Followers {
+    /// Reserves one of a worker's streams, so that no worker can take the slots of all readers.
+    pub(crate) fn admit(&self, worker: NodeId) -> Result<OwnedSemaphorePermit, Status> {
+        let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
+        let free = streams
+            .entry(worker)
+            .or_insert_with(|| Arc::new(Semaphore::new(WORKER_STREAMS_MAX)));
+        Arc::clone(free)
+            .try_acquire_owned()
+            .map_err(|_| Status::resource_exhausted("this worker has too many open streams"))
+    }
+
     fn index(&self) -> MutexGuard<'_, FollowerIndex> {
         self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -549,5 +564,15 @@ mod tests {
         let many: Vec<Key> = (0..FOLLOWED_MAX).map(|n| named(&format!("f{n}"))).collect();
         reader.follow(&many).unwrap();
         assert!(reader.follow(&[named("one-more")]).is_err());
+    }
+
+    #[test]
+    fn a_worker_has_a_limited_number_of_streams() {
+        let followers = Followers::default();
+        let admit = |id| followers.admit(NodeId(id));
+        let mut held: Vec<_> = (0..WORKER_STREAMS_MAX).map(|_| admit(1).unwrap()).collect();
+        assert!(admit(1).is_err() && admit(2).is_ok());
+        held.pop();
+        assert!(admit(1).is_ok());
     }
 }
