@@ -67,6 +67,25 @@ impl Context {
         names.is_reserved(domain, &self.region)
     }
 
+    /// Whether another account or another service has a custom domain that conflicts with `name`,
+    /// which the caller wants as a document of `kind`. A wildcard conflicts with other accounts' names
+    /// at any depth below it, because DNS sends all those names to the wildcard's address.
+    pub fn is_domain_taken(&self, kind: &str, name: &str) -> bool {
+        const KINDS: [&str; 3] = ["apigateway/domain", "apigatewayv2/domain", "cognito/domain"];
+        let wildcard = |(dot, _): (usize, &str)| format!("*{}", &name[dot..]);
+        let wildcards: Vec<String> = name.match_indices('.').map(wildcard).collect();
+        let mirror = self.platform.mirror();
+        KINDS.iter().any(|other| {
+            let owner = mirror.owner(other, name);
+            let is_of_other_service = *other != kind && owner.is_some();
+            let above = wildcards.iter().filter_map(|one| mirror.owner(other, one));
+            let below = name.strip_prefix('*').into_iter();
+            let below = below.flat_map(|suffix| mirror.owners_by_suffix(other, suffix));
+            let mut owners = owner.into_iter().chain(above).chain(below);
+            is_of_other_service || owners.any(|owner| owner != *self.account())
+        })
+    }
+
     /// Returns the generator of the URLs that responses and messages contain.
     pub fn urls(&self) -> UrlBuilder<'_> {
         self.names().urls(&self.request.origin, &self.region)

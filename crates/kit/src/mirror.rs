@@ -224,6 +224,15 @@ impl Mirror {
         Some(account.clone())
     }
 
+    /// Returns the owners of all documents of a kind whose ids end with `suffix`. It reads every id.
+    pub fn owners_by_suffix(&self, kind: &str, suffix: &str) -> BTreeSet<AccountId> {
+        let state = self.state();
+        let ids = state.kinds.get(kind).into_iter().flat_map(|all| &*all.ids);
+        ids.filter(|(id, _)| id.ends_with(suffix))
+            .map(|(_, (account, _))| account.clone())
+            .collect()
+    }
+
     /// Returns the documents of an account whose names begin with `prefix`, sorted by name.
     pub fn all<T: WatchedDocument>(
         &self,

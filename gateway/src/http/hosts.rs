@@ -71,19 +71,20 @@ pub(super) fn owner<'a>(app: &App, host: &'a str) -> HostOwner<'a> {
         Host::Cluster => HostOwner::Cluster,
         Host::Resource(resource) if resource.is_in_cluster_domain => HostOwner::Resource(resource),
         Host::Resource(_) | Host::Other if !mirror.is_complete() => HostOwner::Ambiguous,
-        // A browser sends a domain's cookies to the names below it too.
-        Host::Resource(resource) => {
-            let mut parents = host.match_indices('.').map(|(dot, _)| &host[dot + 1..]);
-            match parents.find_map(|parent| custom_domain(mirror, parent)) {
-                Some(_) => HostOwner::Ambiguous,
-                None => HostOwner::Resource(resource),
-            }
-        }
+        Host::Resource(_) if is_below_custom_domain(mirror, host) => HostOwner::Ambiguous,
+        Host::Resource(resource) => HostOwner::Resource(resource),
         Host::Other => match custom_domain(mirror, host) {
             Some((service, account)) => HostOwner::CustomDomain(service, account),
+            None if is_below_custom_domain(mirror, host) => HostOwner::Ambiguous,
             None => HostOwner::Unlisted,
         },
     }
+}
+
+/// Whether a host is below a custom domain, whose cookies a browser sends to it too.
+fn is_below_custom_domain(mirror: &Mirror, host: &str) -> bool {
+    let mut parents = host.match_indices('.').map(|(dot, _)| &host[dot + 1..]);
+    parents.any(|parent| custom_domain(mirror, parent).is_some())
 }
 
 /// Returns the service and the account that have a host as a custom domain. An exact name of any
@@ -96,6 +97,12 @@ fn custom_domain(mirror: &Mirror, host: &str) -> Option<(&'static str, AccountId
         kinds.find_map(|(kind, service)| Some((*service, mirror.owner(kind, name)?)))
     };
     find(host).or_else(|| find(&format!("*.{parent}")))
+}
+
+/// Whether a request's host is the generated name of an API, a function URL, a user pool or a website.
+pub(super) fn is_tenant_site(app: &App, parts: &Parts) -> bool {
+    let host = host_name(authority(&parts.uri, &parts.headers));
+    matches!(classify(app, &host), Host::Resource(host) if host.kind != ResourceKind::Bucket)
 }
 
 /// Whether a request may be for a function URL, by its host or its path.

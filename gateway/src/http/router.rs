@@ -15,7 +15,7 @@ use hearth_lambda::function_url::address::{self, FunctionUrlTarget};
 use hearth_lambda::links;
 use http::header::HOST;
 use http::request::Parts;
-use http::{Response, StatusCode};
+use http::{Method, Response, StatusCode};
 
 use super::console::sign_in::{SIGN_IN_LINK_PATH, SignInStep};
 use super::handler::HandledResponse;
@@ -94,7 +94,8 @@ pub(super) fn route(app: &App, parts: &mut Parts) -> Destination {
     let routed = match hosts::owner(app, &host) {
         HostOwner::Cluster => Ok(route_cluster(app, parts)),
         HostOwner::Resource(resource) => route_resource(app, resource, parts),
-        _ if hosts::is_api_call(parts) => Ok(route_api_call(app, parts)),
+        HostOwner::Unlisted if hosts::is_api_call(parts) => Ok(route_api_call(app, parts)),
+        _ if hosts::is_api_call(parts) => route_foreign_call(app, parts),
         HostOwner::CustomDomain(service, account) => route_domain(app, service, account, parts),
         HostOwner::Unlisted if !is_path_form(parts) => Ok(route_cluster(app, parts)),
         HostOwner::Ambiguous if !app.services.mirror.is_complete() => {
@@ -183,6 +184,19 @@ fn route_api_call(app: &App, parts: &mut Parts) -> Destination {
     match frontends::find_service(app, parts) {
         Some(found) if parts.uri.path() == "/" => frontend(found),
         Some(_) | None => route_service(app, parts).unwrap_or_else(|| default_service(app)),
+    }
+}
+
+/// Routes a call of an AWS API at a host that may be an account's. It reads no object, because a
+/// cache in front of the gateway could store that as a page of the host.
+fn route_foreign_call(app: &App, parts: &mut Parts) -> Result<Destination, HostRejection> {
+    let is_cacheable = matches!(parts.method, Method::GET | Method::HEAD);
+    match route_api_call(app, parts) {
+        Destination::Proxy(_) if is_cacheable && app.services.mirror.is_complete() => {
+            Err(HostRejection::Misdirected)
+        }
+        Destination::Proxy(_) if is_cacheable => Err(HostRejection::Unavailable),
+        destination => Ok(destination),
     }
 }
 

@@ -3,9 +3,6 @@
 
 use hearth_kit::Context;
 
-/// The kinds of documents that hold custom domains: of REST APIs, of HTTP and WebSocket APIs, and
-/// of user pools.
-const KINDS: [&str; 3] = ["apigateway/domain", "apigatewayv2/domain", "cognito/domain"];
 /// The longest DNS name.
 const NAME_MAX: usize = 253;
 
@@ -36,18 +33,7 @@ pub fn check_name(cx: &Context, kind: &str, name: &str) -> Result<(), DomainErro
     if cx.is_cluster_domain(name) {
         return Err(DomainError::Reserved);
     }
-    // Also check for a wildcard domain that covers this name. An exact name takes precedence, so it
-    // would steal requests from the wildcard's owner.
-    let (_, parent) = name.split_once('.').unwrap_or_default();
-    let wildcard = format!("*.{parent}");
-    let mirror = cx.platform.mirror();
-    let is_taken = KINDS.iter().any(|other| {
-        let owner = mirror.owner(other, name);
-        let is_of_other_service = *other != kind && owner.is_some();
-        let mut owners = owner.into_iter().chain(mirror.owner(other, &wildcard));
-        is_of_other_service || owners.any(|owner| owner != *cx.account())
-    });
-    if is_taken {
+    if cx.is_domain_taken(kind, name) {
         Err(DomainError::Taken)
     } else {
         Ok(())
@@ -73,7 +59,11 @@ mod tests {
             ("*.*.example.com", Err(DomainError::Invalid)),
             ("gateway", Err(DomainError::Invalid)),
         ] {
-            assert_eq!(check_name(&cx, KINDS[0], name), expected, "{name}");
+            assert_eq!(
+                check_name(&cx, "apigateway/domain", name),
+                expected,
+                "{name}"
+            );
         }
     }
 }

@@ -179,17 +179,8 @@ pub(crate) async fn create_user_pool_domain(
     let is_custom = domain.contains('.');
     // The domain must not be in use by API Gateway either, because that API would receive the
     // passwords that users enter.
-    let kinds = [Domain::KIND, "apigateway/domain", "apigatewayv2/domain"];
-    let is_taken = |kind: &&str| cx.platform.mirror().owner(kind, &domain).is_some();
-    // Also check for a wildcard domain that covers this name. An exact name takes precedence, so
-    // the new domain would capture requests that were meant for the wildcard domain.
-    let wildcard = domain.split_once('.').map(|(_, rest)| format!("*.{rest}"));
-    let is_covered = |kind: &&str| {
-        let owner = |name: &String| cx.platform.mirror().owner(kind, name);
-        let owner = wildcard.as_ref().and_then(owner);
-        owner.is_some_and(|owner| owner != *cx.account())
-    };
-    if kinds.iter().any(|kind| is_taken(kind) || is_covered(kind)) {
+    let exists = cx.platform.mirror().owner(Domain::KIND, &domain).is_some();
+    if exists || cx.is_domain_taken(Domain::KIND, &domain) {
         return Err(invalid("Domain already associated with another user pool."));
     }
     if is_custom && cx.is_cluster_domain(&domain) {

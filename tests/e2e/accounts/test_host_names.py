@@ -165,6 +165,15 @@ def test_red_serves_nothing_below_a_host_of_blue(red, blue):
     # The suffix of a wildcard DNS service has no owner, so only the cluster's own domains are protected.
     protected = [(host, path) for host, path in nested if not host.endswith("wildcard-dns.test")]
     assert [host for host, path in protected if red.serves(host, path)] == []
+    for host in (f"x.shop.{blue.zone}", f"a.b.any.{blue.zone}"):
+        assert [path for path in (red.object_path, *red.presigned_paths(host)) if red.serves(host, path)] == [], host
+
+
+def test_a_cache_cannot_be_made_to_store_an_object_of_red_for_a_domain_of_blue(red, blue):
+    for host, status in ((ALIAS, 200), (f"shop.{blue.zone}", 421)):
+        for path in red.presigned_paths(host):
+            headers = {"Host": host, "smithy-protocol": "x"}
+            assert ask(red.account.info["endpoint"], path, headers=headers).status == status, host
 
 
 def test_red_cannot_create_a_domain_for_a_name_of_blue_or_the_cluster(red, blue):
@@ -172,7 +181,7 @@ def test_red_cannot_create_a_domain_for_a_name_of_blue_or_the_cluster(red, blue)
     pool = cognito.create_user_pool(PoolName="other")["UserPool"]["Id"]
     generated = [host for host in blue.hosts if not host.endswith(blue.zone)]
     wildcards = {"*." + host.split(".", 1)[1] for host in generated}
-    for name in (*blue.hosts, *wildcards, DOMAIN, ALIAS, f"unused.{DOMAIN}"):
+    for name in (*blue.hosts, *wildcards, DOMAIN, ALIAS, f"unused.{DOMAIN}", f"*.{blue.zone}", f"a.b.any.{blue.zone}"):
         assert error_of(http.create_domain_name, DomainName=name)[0], name
         assert error_of(rest.create_domain_name, domainName=name)[0], name
         assert error_of(cognito.create_user_pool_domain, Domain=name, UserPoolId=pool)[0], name

@@ -125,7 +125,12 @@ def websocket(red):
     apis.create_route(ApiId=api["ApiId"], RouteKey="$default", Target=f"integrations/{integration}")
     apis.create_stage(ApiId=api["ApiId"], StageName="prod", AutoDeploy=True)
     url = f"{api['ApiEndpoint']}/prod"
-    until(lambda: connect(url), "the stage is known").close()
+
+    def is_known():
+        with connect(url):
+            return True
+
+    until(is_known, "the stage is known")
     return lambda: connect(url, close_timeout=1)
 
 

@@ -151,7 +151,7 @@ def test_the_event_is_payload_format_2(echo):
         "requestContext": {
             "accountId": "anonymous",
             "apiId": id,
-            "domainName": "127.0.0.1",
+            "domainName": netloc.split(":")[0],
             "domainPrefix": id,
             "http": {
                 "method": "PUT",

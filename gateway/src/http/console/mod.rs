@@ -22,6 +22,7 @@ use tokio::sync::Semaphore;
 use self::assets::{Assets, INDEX};
 use self::options::ConsoleOptions;
 use self::sign_in::SignInStep;
+use super::hosts;
 use super::origin::{ApiOrigin, request_origin};
 use super::router::{self, Destination};
 use crate::app::App;
@@ -105,7 +106,10 @@ impl Console {
         if parts.method == Method::POST && parts.uri.path() == sign_in::REDEEM_PATH {
             return Destination::SignIn(SignInStep::Redeem);
         }
-        if !is_signed && let Some(page) = self.page(app, parts) {
+        if !is_signed
+            && !hosts::is_tenant_site(app, parts)
+            && let Some(page) = self.page(app, parts)
+        {
             return Destination::Console(page);
         }
         let origin = ApiOrigin(self.api_url(app, parts));
