@@ -384,7 +384,7 @@ def test_a_cluster_with_other_settings_is_created_and_deleted(three):
 
 def documented_commands(page, word, **values):
     """Returns the code block of a page in docs/operate that has `word`, with values for its placeholders."""
-    blocks = re.findall(r"^ *```\n((?s:.*?))^ *```$", (ROOT / "docs/operate" / page).read_text(), re.M)
+    blocks = re.findall(r"^ *```\w*\n((?s:.*?))^ *```$", (ROOT / "docs/operate" / page).read_text(), re.M)
     [block] = [block for block in blocks if word in block]
     return re.sub(r"\b[A-Z]{4}\b", lambda found: values[found[0]], block)
 
