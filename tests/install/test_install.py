@@ -414,7 +414,8 @@ def test_a_cluster_that_has_lost_most_machines_is_restored_as_documented(three):
 def test_the_second_of_two_machines_leaves_and_events_still_run(three):
     second = three[5]
     log = lambda: second.run("journalctl -o cat _PID=$(systemctl show --value -p MainPID hearth@controller)").stdout
-    until(lambda: '"is_leader":true' in log(), "the second controller leads a group of the message log", every=1)
+    second.run("hearth drain 1 --wait; hearth drain 1 --undo")
+    until(lambda: log().count('"is_leader":true') >= 2, "the second leads the metadata and the message log", every=1)
     second.run("hearth leave")
     with inside(three.office):
         three.client(1).invoke(FunctionName="recorder", InvocationType="Event", Payload='{"record": "alone"}')
