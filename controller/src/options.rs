@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use hearth_core::iam::{DEFAULT_AUDIENCE, issuer_error};
+use hearth_core::isolation::MinimumSandbox;
 use hearth_core::limits;
 use hearth_core::messages::{Limits, SettledRetention};
 use hearth_node::config::{DocumentedOptions, HumanDuration, HumanSize};
@@ -18,7 +19,8 @@ use hearth_node::grpc::{ChannelOptions, ServerOptions};
 use hearth_node::listen;
 use hearth_node::telemetry::TelemetryOptions;
 use hearth_node::tls::TlsOptions;
-use serde::{Deserialize, Serialize};
+use serde::de::IntoDeserializer as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub use self::backup::BackupOptions;
 pub use self::raft::RaftOptions;
@@ -90,8 +92,25 @@ pub struct AccountOptions {
     pub scale_out: u32,
     /// Maximum total size of an account's code. Default 75GiB.
     pub code_storage: HumanSize,
-    /// The weakest sandbox in which any function runs: `native` or `gvisor`. Default `native`.
-    pub sandbox: hearth_core::isolation::MinimumSandbox,
+    /// The weakest sandbox in which any function runs: `native` or `gvisor`. Default empty: the
+    /// cluster keeps its minimum, which is `native` at first.
+    #[serde(serialize_with = "name_or_empty", deserialize_with = "none_if_empty")]
+    pub sandbox: Option<MinimumSandbox>,
+}
+
+#[expect(
+    clippy::ref_option,
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde hands a reference to it"
+)]
+fn name_or_empty<S: Serializer>(value: &Option<MinimumSandbox>, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(value.map_or("", MinimumSandbox::name))
+}
+
+fn none_if_empty<'de, D: Deserializer<'de>>(from: D) -> Result<Option<MinimumSandbox>, D::Error> {
+    let name = Some(String::deserialize(from)?).filter(|name| !name.is_empty());
+    name.map(|name| MinimumSandbox::deserialize(name.into_deserializer()))
+        .transpose()
 }
 
 /// Where code blobs are stored.
@@ -276,7 +295,7 @@ impl Default for AccountOptions {
             requests_per_unit: limits::REQUESTS_PER_UNIT_DEFAULT,
             scale_out: limits::SCALE_OUT_DEFAULT,
             code_storage: HumanSize(limits::CODE_STORAGE_DEFAULT_BYTES),
-            sandbox: Default::default(),
+            sandbox: None,
         }
     }
 }

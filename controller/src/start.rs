@@ -41,7 +41,6 @@ use crate::options::{BlobStoreKind, Options, OptionsError};
 use crate::raft::storage::{MachineStorage, Storage};
 use crate::raft::{self, Consensus, Dialer};
 use crate::state::State;
-use crate::state::accounts::AccountLimits;
 use crate::watch::Freshness;
 
 /// Timeout of a shutdown. It covers running calls, closing streams and the log's last flush.
@@ -468,11 +467,7 @@ impl ControllerComponents {
                 silent_after_ms: workers.silent_after.as_millis(),
             },
             region: self.options.region.clone(),
-            limits: AccountLimits {
-                concurrency: self.options.accounts.concurrency,
-                code_storage_bytes: self.options.accounts.code_storage.0,
-                sandbox: self.options.accounts.sandbox,
-            },
+            accounts: self.options.accounts,
             metrics: Arc::clone(&self.metrics),
         }
     }

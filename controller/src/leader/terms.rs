@@ -32,7 +32,7 @@ pub(crate) struct LeaderDependencies {
     pub(crate) random: SharedRandom,
     pub(crate) options: LeaderOptions,
     pub(crate) region: String,
-    pub(crate) limits: AccountLimits,
+    pub(crate) accounts: crate::AccountOptions,
     pub(crate) metrics: Arc<ControllerMetrics>,
 }
 
@@ -128,14 +128,20 @@ async fn configure(deps: &LeaderDependencies) {
             "the cluster's region cannot be changed"
         );
     }
-    if !region.is_empty() && limits == deps.limits {
+    let configured = AccountLimits {
+        concurrency: deps.accounts.concurrency,
+        code_storage_bytes: deps.accounts.code_storage.0,
+        // A missing option must not weaken the isolation.
+        sandbox: deps.accounts.sandbox.unwrap_or(limits.sandbox),
+    };
+    if !region.is_empty() && limits == configured {
         return;
     }
     let command = Command::Configure {
         region: deps.region.clone(),
-        concurrency_limit: deps.limits.concurrency,
-        code_storage_bytes: deps.limits.code_storage_bytes,
-        sandbox: deps.limits.sandbox,
+        concurrency_limit: configured.concurrency,
+        code_storage_bytes: configured.code_storage_bytes,
+        sandbox: configured.sandbox,
     };
     if let Err(error) = deps.consensus.commit(&command).await {
         tracing::warn!(%error, "the settings were not committed; the next leader tries again");

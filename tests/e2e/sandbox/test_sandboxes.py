@@ -139,8 +139,8 @@ def test_an_accounts_minimum_replaces_warm_and_provisioned_sandboxes(cluster):
 
 
 def test_a_clusters_minimum_and_a_reserved_worker(tmp_path):
-    flags = ["--sandbox", "gvisor", "--worker-label", "101:reserved-for=000000000000"]
-    cluster = Cluster(tmp_path, extra=flags).start()
+    reserved = ["--worker-label", "101:reserved-for=000000000000"]
+    cluster = Cluster(tmp_path, extra=["--sandbox", "gvisor", *reserved]).start()
     try:
         red = create_account(cluster, "red")
         theirs, client = red.client(), cluster.client()
@@ -155,6 +155,12 @@ def test_a_clusters_minimum_and_a_reserved_worker(tmp_path):
         assert len(users) >= 2 and "0" not in users, users
         until(lambda: theirs.get_function_configuration(FunctionName="f")["State"] == "Failed", "no worker for red")
         assert "reserved for other accounts" in theirs.get_function_configuration(FunctionName="f")["StateReason"]
+
+        # Only an explicit option lowers the minimum.
+        for flags, expected in (([], True), (["--sandbox", "native"], False)):
+            cluster.stop()
+            cluster = Cluster(tmp_path, extra=flags + reserved).start()
+            until(lambda c=cluster, e=expected: has_own_kernel(c.client(), "f") == e, f"the sandbox with {flags}")
     finally:
         cluster.stop()
 

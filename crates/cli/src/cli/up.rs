@@ -137,8 +137,9 @@ pub(crate) struct UpArgs {
     #[arg(skip)]
     pub(crate) master_key: Option<hearth_node::credentials::MasterKey>,
     /// The weakest sandbox in which any function runs: native, or gvisor, which has its own kernel.
-    #[arg(long, default_value = "native", help_heading = "Functions")]
-    pub(crate) sandbox: hearth_core::isolation::MinimumSandbox,
+    /// Without this option, the cluster keeps its minimum, which is native at first.
+    #[arg(long, help_heading = "Functions")]
+    pub(crate) sandbox: Option<hearth_core::isolation::MinimumSandbox>,
     /// Label of a worker, by which capacity providers select workers. Ids start at 101. May be
     /// repeated.
     #[arg(long, value_name = "ID:NAME=VALUE", value_parser = worker_label, help_heading = "Functions")]

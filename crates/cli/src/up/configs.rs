@@ -142,7 +142,7 @@ pub(crate) fn worker(
         data_dir: args.data_dir.join(format!("worker-{}", node.id)),
         controllers: controllers(cluster),
         runtimes_dir: args.runtimes_dir.clone(),
-        sandbox: args.sandbox.name().to_owned(),
+        sandbox: args.sandbox.unwrap_or_default().name().to_owned(),
         install_runtimes: !args.no_runtime_install,
         development_dir: Some(args.data_dir.join(crate::development::DIR)),
         memory_mib: Some(memory / workers),
