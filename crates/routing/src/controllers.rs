@@ -544,7 +544,7 @@ fn written_account(request: &ControlRequest) -> Option<&AccountId> {
 
 /// Whether a status means that the controller did not respond: a timeout or a transport error.
 /// Transport errors have a `source`, whereas errors that a controller returned have none.
-fn is_no_response(status: &Status) -> bool {
+pub(crate) fn is_no_response(status: &Status) -> bool {
     status.code() == Code::DeadlineExceeded || std::error::Error::source(status).is_some()
 }
 

@@ -339,12 +339,14 @@ fn millis(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
 
-/// Whether another controller, or the same one later, may respond differently.
+/// Whether another controller, or the same one later, may respond differently. A connection that
+/// breaks can give any code, such as `Internal`.
 fn is_retryable(status: &Status) -> bool {
-    !matches!(
-        status.code(),
-        Code::AlreadyExists | Code::ResourceExhausted | Code::InvalidArgument | Code::Internal
-    )
+    crate::controllers::is_no_response(status)
+        || !matches!(
+            status.code(),
+            Code::AlreadyExists | Code::ResourceExhausted | Code::InvalidArgument | Code::Internal
+        )
 }
 
 fn rejection_error(status: &Status) -> Error {
@@ -362,6 +364,14 @@ mod tests {
     use futures::{StreamExt as _, stream};
 
     use super::*;
+
+    #[test]
+    fn a_broken_connection_is_retried_whatever_its_code() {
+        let mut status = Status::internal("h2 protocol error");
+        assert!(!is_retryable(&status));
+        status.set_source(std::sync::Arc::new(std::io::Error::other("reset")));
+        assert!(is_retryable(&status));
+    }
 
     #[tokio::test]
     async fn messages_that_arrived_are_returned_if_the_stream_fails() {
