@@ -64,7 +64,7 @@ def test_the_data_outlives_the_storage_pod(release, album):
 def test_the_storage_is_restored_from_a_backup(release, album, tmp_path):
     """Follows the chart's README."""
     album.use()
-    backup, kubectl = "/var/lib/hearth/storage.tar", release.kubectl
+    backup, kubectl = "/var/lib/hearth/backup.tar", release.kubectl
     print(release.operate(f"storage backup --out {backup} --address hearth-storage-0.hearth-storage:7600"))
     kubectl("cp", f"hearth-controller-0:{backup}", tmp_path / "backup")
     saved = album.photos
