@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import shutil
 import subprocess
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
@@ -18,12 +19,15 @@ MIB = 1 << 20
 # The time for which unreferenced code stays on the disk.
 GRACE_S = 15
 WRITE = """
-import os, uuid
+import os, time
 
-def handler(mib, context):
-    with open(f"/tmp/{uuid.uuid4()}", "wb", buffering=0) as file:
+def handler(event, context):
+    mib, pause_s = event if isinstance(event, list) else (event, 0)
+    # The file is overwritten in place, so that repeated calls take no further space.
+    with open(os.open("/tmp/file", os.O_CREAT | os.O_WRONLY), "wb", buffering=0) as file:
         for _ in range(mib):
             file.write(b"x" * (1 << 20))
+            time.sleep(pause_s)
     return mib
 """
 
@@ -69,7 +73,8 @@ def assert_works(account):
 def test_functions_that_fill_tmp_are_terminated(cluster, red, blue):
     assert_works(blue)
     with ThreadPoolExecutor(6) as pool:
-        calls = [pool.submit(invoke, red.functions, "write", 480) for _ in range(6)]
+        # Together at most 200 MiB a second, at which the last fifth of this disk lasts half a second.
+        calls = [pool.submit(invoke, red.functions, "write", [480, 0.03]) for _ in range(6)]
         while not all(call.done() for call in calls):
             assert_works(blue)
     assert {call.result()[1]["errorType"] for call in calls} == {"Sandbox.DiskShareExceeded"}
@@ -90,6 +95,27 @@ def test_objects_leave_room_for_other_accounts(cluster, red, blue):
     until(lambda: not error_of(red.s3.put_object, Bucket="red", Key="big", Body=b"x" * 8 * MIB)[0], "space is free")
 
 
+@contextlib.contextmanager
+def only_available(cluster, mib):
+    """Fills the disk from outside. A negative amount takes a part of the reserve too."""
+    wanted = int(metric(cluster.nodes("controller")[0], "hearth_disk_reserve_bytes")) + mib * MIB
+    path = cluster.disk / "filler"
+
+    def is_filled():
+        """Takes the surplus, because the nodes free space under pressure, such as the /tmp of idle sandboxes."""
+        surplus = shutil.disk_usage(cluster.disk).free - wanted
+        if surplus > MIB:
+            with open(path, "ab") as filler:
+                os.posix_fallocate(filler.fileno(), filler.tell(), surplus)
+        return surplus <= MIB
+
+    try:
+        until(is_filled, "the nodes free no more space", every=2)
+        yield
+    finally:
+        path.unlink(missing_ok=True)
+
+
 def test_a_full_disk_is_reported_and_allows_deletions(cluster, red):
     controller = cluster.nodes("controller")[0]
 
@@ -98,11 +124,7 @@ def test_a_full_disk_is_reported_and_allows_deletions(cluster, red):
 
     red.s3.put_object(Bucket="red", Key="old", Body=b"x")
     assert not warnings()
-    with open(cluster.disk / "filler", "wb") as filler:
-        # This takes a part of the reserve too, so that space which nodes free meanwhile does not matter.
-        taken = metric(controller, "hearth_disk_available_bytes") + metric(controller, "hearth_disk_reserve_bytes") / 2
-        os.posix_fallocate(filler.fileno(), 0, int(taken))
-    try:
+    with only_available(cluster, -35):
         assert "disk" in warnings() and metric(controller, "hearth_disk_available_bytes") == 0
         assert "the disk is full" in hearth(cluster, "doctor", check=False).stdout
         assert "disk is full" in error_of(red.s3.put_object, Bucket="red", Key="new", Body=b"x")[1]
@@ -110,21 +132,7 @@ def test_a_full_disk_is_reported_and_allows_deletions(cluster, red):
         assert error_of(lambda: create(red.functions, "other", code, role=red.role))[0]
         red.s3.delete_object(Bucket="red", Key="old")
         red.functions.delete_function(FunctionName="write")
-    finally:
-        os.unlink(cluster.disk / "filler")
     assert not warnings()
-
-
-@contextlib.contextmanager
-def only_available(cluster, mib):
-    """Fills the disk from outside, so that little data exhausts it."""
-    available = metric(cluster.nodes("controller")[0], "hearth_disk_available_bytes")
-    with open(cluster.disk / "filler", "wb") as filler:
-        os.posix_fallocate(filler.fileno(), 0, int(available) - mib * MIB)
-    try:
-        yield
-    finally:
-        os.unlink(cluster.disk / "filler")
 
 
 def test_code_leaves_room_for_other_accounts_even_if_it_is_deleted(cluster, red, blue):
@@ -133,7 +141,7 @@ def test_code_leaves_room_for_other_accounts_even_if_it_is_deleted(cluster, red,
         version = account.functions.publish_layer_version(LayerName="data", Content=content)["Version"]
         account.functions.delete_layer_version(LayerName="data", VersionNumber=version)
 
-    with only_available(cluster, 120):
+    with only_available(cluster, 80):
         errors = (error_of(publish, account=red) for _ in range(40))
         code, message = next(error for error in errors if error[0])
         assert code == "CodeStorageExceededException" and "share" in message, message
