@@ -39,7 +39,7 @@ pub(super) enum HostOwner<'a> {
     Resource(ResourceHost<'a>),
     /// An account, with a custom domain of the service that has this client name.
     CustomDomain(&'static str, AccountId),
-    /// Nobody. Clients may still reach the cluster by this name, such as through a load balancer.
+    /// No owner. Clients may still reach the cluster by this name, such as through a load balancer.
     Unlisted,
     /// Not certain: the name may be, or is below, a custom domain.
     Ambiguous,

@@ -35,14 +35,14 @@ impl Token<'_> {
 }
 
 /// A token with its place in the text, and the number of parentheses around it.
-struct Located<'a> {
+struct SpannedToken<'a> {
     token: Token<'a>,
     span: Range<usize>,
     depth: usize,
 }
 
 /// Splits an update expression or a PartiQL statement into tokens, without its comments.
-fn tokenize(text: &str) -> Vec<Located<'_>> {
+fn tokenize(text: &str) -> Vec<SpannedToken<'_>> {
     let (mut tokens, mut start, mut depth) = (Vec::new(), 0_usize, 0_usize);
     while let Some(first) = text[start..].chars().next() {
         let rest = &text[start..];
@@ -70,7 +70,7 @@ fn tokenize(text: &str) -> Vec<Located<'_>> {
         };
         depth = depth.saturating_sub(usize::from(first == ')'));
         let span = start..start + length;
-        tokens.extend(token.map(|token| Located { token, span, depth }));
+        tokens.extend(token.map(|token| SpannedToken { token, span, depth }));
         depth += usize::from(first == '(');
         start += length;
     }
@@ -90,7 +90,7 @@ enum Step {
 
 /// Reads the document path at the start of `tokens`, and returns it with its number of tokens. It
 /// ends before a step that is not understood, so it covers at least what the engine reads.
-fn read_path(tokens: &[Located<'_>], aliases: &Value) -> Option<(Vec<Step>, usize)> {
+fn read_path(tokens: &[SpannedToken<'_>], aliases: &Value) -> Option<(Vec<Step>, usize)> {
     let at = |index: usize| tokens.get(index).map(|one| &one.token);
     let name = |index: usize| match at(index)? {
         Token::Word(word) if word.starts_with(':') => None,
@@ -134,9 +134,9 @@ fn resolve<'a>(item: &'a Item, path: &[Step]) -> Option<&'a AttributeValue> {
 }
 
 /// Returns the paths that the assignments of an update read from `item`.
-fn operands(tokens: &[Located<'_>], aliases: &Value, item: &Item) -> Vec<Vec<Step>> {
+fn operands(tokens: &[SpannedToken<'_>], aliases: &Value, item: &Item) -> Vec<Vec<Step>> {
     let (mut paths, mut at, mut is_value) = (Vec::new(), 0_usize, false);
-    while let Some(Located { token, depth, .. }) = tokens.get(at) {
+    while let Some(SpannedToken { token, depth, .. }) = tokens.get(at) {
         let is_clause = ["ADD", "DELETE", "REMOVE", "SET"]
             .iter()
             .any(|one| token.is(one));
@@ -163,7 +163,7 @@ fn operands(tokens: &[Located<'_>], aliases: &Value, item: &Item) -> Vec<Vec<Ste
 }
 
 /// Returns the bytes that an update copies from an item. It stops counting above the size limit.
-fn copied_bytes(tokens: &[Located<'_>], aliases: &Value, item: &Item) -> usize {
+fn copied_bytes(tokens: &[SpannedToken<'_>], aliases: &Value, item: &Item) -> usize {
     let mut bytes = 0;
     for path in operands(tokens, aliases, item) {
         bytes += resolve(item, &path).map_or(0, AttributeValue::size);
@@ -194,7 +194,7 @@ fn copied_by_expression(database: &Database, update: &Value, text: &str) -> usiz
 fn copied_by_statement(database: &Database, statement: &Value, text: &str) -> Result<usize> {
     let tokens = tokenize(text);
     let last = |keyword: &str| {
-        let is_it = |one: &Located<'_>| one.depth == 0 && one.token.is(keyword);
+        let is_it = |one: &SpannedToken<'_>| one.depth == 0 && one.token.is(keyword);
         tokens.iter().rposition(is_it)
     };
     // The engine rejects an update without a condition.
@@ -203,11 +203,11 @@ fn copied_by_statement(database: &Database, statement: &Value, text: &str) -> Re
     };
     let changes = &tokens[..condition];
     // Only functions copy values in PartiQL.
-    let is_call = |one: &&Located<'_>| one.token == Token::Symbol('(');
+    let is_call = |one: &&SpannedToken<'_>| one.token == Token::Symbol('(');
     if changes.iter().filter(is_call).count() < COPIES_UNCHECKED {
         return Ok(0);
     }
-    let is_clause = |one: &&Located<'_>| one.token.is("SET") || one.token.is("REMOVE");
+    let is_clause = |one: &&SpannedToken<'_>| one.token.is("SET") || one.token.is("REMOVE");
     let Some(clause) = changes.iter().skip(2).find(is_clause) else {
         return Ok(0);
     };
