@@ -10,6 +10,7 @@ use hearth_proto::internal::v1 as pb;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, InitializeError, RaftError};
+use openraft::metrics::WaitError;
 
 use super::codec;
 use super::consensus::ConsensusInner;
@@ -271,12 +272,31 @@ impl<M: Machine> ConsensusInner<M> {
         change: impl Future<Output = Result<(), MembershipError>>,
     ) -> Result<(), MembershipError> {
         let _one = self.changing.lock().await;
+        let change = async {
+            self.wait_for_committed_membership().await?;
+            change.await
+        };
         match tokio::time::timeout(CHANGE_TIMEOUT, change).await {
             Ok(result) => result,
             Err(_) => Err(MembershipError::Timeout {
                 after_ms: u64::try_from(CHANGE_TIMEOUT.as_millis()).unwrap_or(u64::MAX),
             }),
         }
+    }
+
+    /// Waits while this node leads with a membership that it has not committed, as a new leader does
+    /// for a moment. openraft would reject a change until then.
+    async fn wait_for_committed_membership(&self) -> Result<(), MembershipError> {
+        let wait = self.raft.wait(None);
+        let committed = wait.metrics(
+            |metrics| {
+                !metrics.state.is_leader()
+                    || metrics.last_applied >= *metrics.membership_config.log_id()
+            },
+            "a committed membership",
+        );
+        let stopped = |error: WaitError| MembershipError::Stopped(error.to_string());
+        committed.await.map(drop).map_err(stopped)
     }
 
     fn membership_error(&self, error: WriteError) -> MembershipError {
