@@ -61,6 +61,18 @@ pub fn files_for(roles: &[NodeRole]) -> Vec<String> {
     files
 }
 
+/// Returns the part of [`SECRETS_FILE`] for a machine with these roles. Only a controller gets the
+/// master key and the settings of its key service.
+pub(crate) fn secrets_for(roles: &[NodeRole], secrets: &str) -> String {
+    let is_controller = roles.contains(&NodeRole::Controller);
+    let is_of_master_key =
+        |line: &str| line.starts_with("HEARTH_MASTER_KEY=") || line.starts_with("HEARTH_KMS_");
+    let lines = secrets.split_inclusive('\n');
+    lines
+        .filter(|line| is_controller || !is_of_master_key(line))
+        .collect()
+}
+
 /// Returns the major, minor and patch number of a version such as `0.10.2`. A suffix is ignored.
 fn version_numbers(release: &str) -> [u64; 3] {
     let mut parts = release.split(['.', '-', '+']);
@@ -173,6 +185,13 @@ mod tests {
         }
         let all = files_for(&[Controller]);
         assert!(files_for(&ROLES).iter().all(|file| all.contains(file)));
+    }
+
+    #[test]
+    fn only_controllers_get_the_master_key() {
+        let secrets = "A=1\nHEARTH_MASTER_KEY=k\nHEARTH_KMS_URL=u\nB=2\n";
+        assert_eq!(secrets_for(&[Gateway, Storage], secrets), "A=1\nB=2\n");
+        assert_eq!(secrets_for(&[Controller, Gateway], secrets), secrets);
     }
 
     #[test]

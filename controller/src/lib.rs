@@ -9,6 +9,7 @@
 //! | `shares` | the shares of accounts and services in the replicated state |
 //! | `raft` | openraft on sled, and on fjall for messages |
 //! | `encryption` | encryption of logs and snapshots on disk |
+//! | `keys` | the key ring, and rotations of the master key |
 //! | `blobs` | code blobs |
 //! | `segments` | logs, metrics and usage in the blob store |
 //! | `backup` | the file of a backup: writing, checking, restoring |
@@ -31,6 +32,7 @@ mod document;
 mod drain;
 mod encryption;
 pub mod enrollment;
+pub mod keys;
 mod leader;
 mod machine;
 mod membership;

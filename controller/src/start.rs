@@ -31,6 +31,7 @@ use crate::backup::{BackupBucket, BackupMetrics, BackupSchedule};
 use crate::blob_gc::BlobCollector;
 use crate::blobs::{BlobError, BlobPeers, BlobStore, LocalBlobs, ObjectBlobs, ReplicatedBlobs};
 use crate::encryption::KeyError;
+use crate::keys::KeyKeeper;
 use crate::leader::{self, LeaderDependencies, LeaderOptions};
 use crate::machine::ReplicatedState;
 use crate::membership::MembershipCheck;
@@ -263,7 +264,7 @@ pub async fn start_on(
     // Open the blob directory before the Raft logs. That deletes the remains of interrupted writes,
     // and frees disk space that the logs need to start.
     let local = LocalBlobs::open(options.data_dir.join("blobs")).map_err(StartError::Blobs)?;
-    let storage = storage::open(&options, storage, &node_env.random).await?;
+    let (storage, keys) = storage::open(&options, storage, &node_env.random).await?;
     let health = Health::new(node_env.clock.clone());
     crate::watch::mark_starting(&health);
     let shutdown = Shutdown::new(health.clone());
@@ -291,6 +292,7 @@ pub async fn start_on(
         freshness: Freshness::new(&node_env.clock),
         storage_net: storage_net(&options, &tls, plain),
         options,
+        keys,
         node_env,
         tls,
         identity,
@@ -314,7 +316,7 @@ pub async fn start_on(
 }
 
 /// Opens the data directory and claims it for this node.
-fn claim(options: &Options) -> Result<DataDir, DataDirError> {
+pub(crate) fn claim(options: &Options) -> Result<DataDir, DataDirError> {
     let data_dir = DataDir::open(&options.data_dir)?;
     data_dir.claim(&DataDirOwner {
         cluster_id: options.cluster_id.clone(),
@@ -438,6 +440,8 @@ struct ControllerComponents {
     /// The network on which backups reach the storage.
     storage_net: SharedNet,
     options: Options,
+    /// `None` if there is no master key.
+    keys: Option<Arc<KeyKeeper>>,
     node_env: NodeEnv,
     tls: Tls,
     identity: ClusterIdentity,
@@ -513,6 +517,15 @@ impl ControllerComponents {
     }
 
     fn spawn_background(&self, stores: BlobStores, health: Health) {
+        if let Some(keeper) = self.keys.clone() {
+            let keeping = keeper.run(self.consensus.clone(), health.clone());
+            let keeping = self
+                .shutdown
+                .token()
+                .run_until_cancelled_owned(Box::pin(keeping));
+            self.shutdown
+                .spawn("keys", async { keeping.await.unwrap_or_default() });
+        }
         let watch = crate::watch::run(
             self.consensus.clone(),
             self.messages.clone(),

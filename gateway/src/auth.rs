@@ -437,7 +437,7 @@ mod tests {
     use hearth_kit::{Directory, Mirror, Update, WatchedKind};
     use hearth_node::NodeEnv;
     use hearth_node::config::Secret;
-    use hearth_node::credentials::{MasterKey, SessionOwner, Vault};
+    use hearth_node::credentials::{ClusterKey, SessionOwner, Vault};
 
     use super::*;
 
@@ -485,14 +485,20 @@ mod tests {
     #[test]
     fn access_keys_of_users_open_in_a_cluster_with_another_id_and_root_secret() {
         let node_env = NodeEnv::system();
-        let master_key = MasterKey::generate(&node_env.random);
+        let cluster_key = ClusterKey::generate(&node_env.random);
         let vaults = |cluster_id: &str| {
             let options = Options {
                 cluster_id: cluster_id.into(),
                 secret_access_key: Secret(format!("the root secret of {cluster_id}")),
                 ..Options::default()
             };
-            crate::iam(&options, &master_key, &node_env, &Arc::new(Mirror::new([]))).0
+            crate::iam(
+                &options,
+                &cluster_key,
+                &node_env,
+                &Arc::new(Mirror::new([])),
+            )
+            .0
         };
         let (old, restored) = (vaults("old"), vaults("restored"));
         let encrypted = old

@@ -53,7 +53,7 @@ use hearth_node::NodeEnv;
 use hearth_node::admin::AdminServer;
 use hearth_node::client_tls::ClientTlsError;
 pub use hearth_node::config::Secret;
-use hearth_node::credentials::{KeyPurpose, MasterKey, Vault};
+use hearth_node::credentials::{ClusterKey, KeyPurpose, Vault};
 use hearth_node::grpc::ClusterIdentity;
 use hearth_node::health::Health;
 use hearth_node::listen::ListenError;
@@ -190,9 +190,9 @@ pub async fn start(mut options: Options, node_env: NodeEnv) -> Result<Gateway, S
     }
     let tls = init_tls(&options, &node_env)?;
     let mut ports = PublicPorts::open(&options, &node_env).await?;
-    let master_key = options.master_key.clone();
-    let master_key = master_key.unwrap_or_else(|| MasterKey::generate(&node_env.random));
-    let key = master_key.signing_key(KeyPurpose::ClientCa).0;
+    let cluster_key = options.cluster_key.clone();
+    let cluster_key = cluster_key.unwrap_or_else(|| ClusterKey::generate(&node_env.random));
+    let key = cluster_key.signing_key(KeyPurpose::ClientCa).0;
     let endpoint = Arc::new(PublicEndpoint::new(&options, &ports, &key, &node_env)?);
     let admin = node_env.net.listen(options.admin_listen).await;
     let admin = admin.map_err(StartError::AdminListen)?;
@@ -206,7 +206,7 @@ pub async fn start(mut options: Options, node_env: NodeEnv) -> Result<Gateway, S
     shutdown.spawn("tls", tls.clone().watch(shutdown.token()));
     let node = Node {
         node_env: &node_env,
-        master_key: &master_key,
+        cluster_key: &cluster_key,
         tls: &tls,
         health: &health,
         shutdown: &shutdown,
@@ -277,7 +277,7 @@ fn init_tls(options: &Options, node_env: &NodeEnv) -> Result<Tls, StartError> {
 #[derive(Debug)]
 struct Node<'a> {
     node_env: &'a NodeEnv,
-    master_key: &'a MasterKey,
+    cluster_key: &'a ClusterKey,
     tls: &'a Tls,
     health: &'a Health,
     shutdown: &'a Shutdown,
@@ -317,7 +317,7 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
         metrics: node.metrics,
     });
     let routing = routing.map_err(StartError::Controllers)?;
-    let (iam, token_issuer) = iam(options, node.master_key, node_env, &table.mirror);
+    let (iam, token_issuer) = iam(options, node.cluster_key, node_env, &table.mirror);
     let mut clients = Services::new(&options.endpoints, &options.region, root.as_str(), node_env)
         .map_err(StartError::Services)?;
     storage::connect(&mut clients, node.on_storage_node, options, node.tls);
@@ -330,7 +330,7 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
     };
     let events = EventRunner::new(&routing, feeding);
     let controllers = Arc::clone(&routing.controllers);
-    let lambda = lambda(options, node.master_key, node_env, &routing, events)?;
+    let lambda = lambda(options, node.cluster_key, node_env, &routing, events)?;
     let readers = LogReaders::new(
         Arc::clone(&routing.functions.invoker),
         Arc::clone(&routing.controllers),
@@ -395,14 +395,14 @@ fn parts(options: &Options) -> NodeComponents {
 
 fn lambda(
     options: &Options,
-    master_key: &MasterKey,
+    cluster_key: &ClusterKey,
     node_env: &NodeEnv,
     routing: &Routing,
     events: Arc<EventRunner>,
 ) -> Result<Arc<LambdaComponents>, StartError> {
     let controllers = Arc::clone(&routing.controllers);
     let blobs = BlobClient::new(Arc::clone(&controllers), options.cluster_id.clone());
-    let link_key = master_key.signing_key(KeyPurpose::Links).0;
+    let link_key = cluster_key.signing_key(KeyPurpose::Links).0;
     let links = CodeUrlSigner::new(&link_key, &options.cluster_id);
     let sources = CodeOptions {
         registries: &options.registries,
@@ -425,15 +425,15 @@ fn lambda(
 
 fn iam(
     options: &Options,
-    master_key: &MasterKey,
+    cluster_key: &ClusterKey,
     node_env: &NodeEnv,
     mirror: &Arc<Mirror>,
 ) -> (Arc<Iam>, Option<TokenIssuer>) {
     let (issuer, cluster_id) = (&options.iam.issuer, &options.cluster_id);
-    let session_key = master_key.signing_key(KeyPurpose::Sessions).0;
+    let session_key = cluster_key.signing_key(KeyPurpose::Sessions).0;
     let token_issuer = TokenIssuer::new(issuer, &session_key, cluster_id, &options.region);
     let vaults = Vaults {
-        keys: master_key.vault(KeyPurpose::AccessKeys),
+        keys: cluster_key.vault(KeyPurpose::AccessKeys),
         sessions: Vault::new([session_key.as_str()], cluster_id),
         node_env: node_env.clone(),
     };

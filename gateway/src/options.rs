@@ -13,7 +13,7 @@ use hearth_lambda::events::EventOptions;
 use hearth_lambda::sources::BrokerOptions;
 use hearth_node::client_tls::CertificateFiles;
 use hearth_node::config::{DocumentedOptions, HumanDuration, HumanSize, Secret};
-use hearth_node::credentials::MasterKey;
+use hearth_node::credentials::ClusterKey;
 use hearth_node::telemetry::TelemetryOptions;
 use hearth_node::tls::TlsOptions;
 use hearth_oci_registry::{RegistryOptions, RegistryOptionsError};
@@ -100,10 +100,10 @@ pub struct Options {
     pub access_key_id: String,
     /// The secret of the root access key.
     pub secret_access_key: Secret,
-    /// The cluster's master key. The executable always sets it, and never from a file of options.
+    /// The cluster key. The executable always sets it, and never from a file of options.
     /// Without it, the gateway uses a random key that no other node has.
     #[serde(skip)]
-    pub master_key: Option<MasterKey>,
+    pub cluster_key: Option<ClusterKey>,
     /// The domain suffix of function URLs (`<id>.lambda-url.<region>.<url_domain>`), if it is
     /// not `domain`.
     pub url_domain: String,
@@ -212,7 +212,7 @@ impl Default for Options {
             auth: Auth::Sigv4,
             access_key_id: String::new(),
             secret_access_key: Secret::default(),
-            master_key: None,
+            cluster_key: None,
             url_domain: String::new(),
             build_public_layers: true,
             development_dir: None,

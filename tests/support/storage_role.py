@@ -1,7 +1,6 @@
 """A cluster whose S3, DynamoDB and Kinesis are served by `hearth storage`, which joins with a token."""
 
 import json
-import os
 import pathlib
 import signal
 import subprocess
@@ -19,7 +18,7 @@ class StorageNode:
         self.data_dir, self.tls_dir = cluster.data_dir / "storage", cluster.data_dir / "storage-tls"
         self.log = cluster.data_dir / "storage.log"
 
-    def spawn(self, master_key=None, **changes):
+    def spawn(self, **changes):
         """Starts the process without waiting for it. `changes` replace options."""
         cluster, token = self.cluster, self.cluster.data_dir / "storage.token"
         plan = json.loads((cluster.data_dir / "data" / "cluster.json").read_text())
@@ -38,9 +37,8 @@ class StorageNode:
         }
         config = cluster.data_dir / "storage.toml"
         config.write_text("".join(f"{name} = {json.dumps(value)}\n" for name, value in options.items()))
-        env = {**os.environ, "HEARTH_MASTER_KEY": master_key or cluster.master_key_file.read_text()}
         with self.log.open("wb") as log:
-            self.process = subprocess.Popen([HEARTH, "storage", "--config", config], env=env, stdout=log, stderr=log)
+            self.process = subprocess.Popen([HEARTH, "storage", "--config", config], stdout=log, stderr=log)
 
     def start(self, **changes):
         self.spawn(**changes)

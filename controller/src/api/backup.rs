@@ -12,7 +12,7 @@ use futures::{Stream, StreamExt, stream};
 use hearth_core::account::AccountRecord;
 use hearth_core::ids::AccountId;
 use hearth_node::clock::SharedClock;
-use hearth_node::credentials::Vault;
+use hearth_node::credentials::KeySet;
 use hearth_node::random::SharedRandom;
 use hearth_proto::internal::v1 as pb;
 use pb::backup_part::Part;
@@ -21,12 +21,14 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::control::unavailable;
+use super::keys::replicated_keys;
 use crate::backup::messages::{self, ChunkCipher};
 use crate::backup::{
     self, BackupParts, ChunkStream, Inventory, MetadataSnapshot, StorageClient, StorageStatus,
     error_chain,
 };
 use crate::blobs::{BlobStore, Digest};
+use crate::keys::KeyKeeper;
 use crate::machine::ReplicatedState;
 use crate::messages::log::MessageLog;
 use crate::raft::{Consensus, Machine as _};
@@ -50,7 +52,7 @@ pub(crate) struct BackupService {
     pub(crate) is_shared: bool,
     pub(crate) running: RunningBackup,
     /// The keys that encrypt the metadata in a backup. `None` if the operator configured no key.
-    pub(crate) vault: Option<Arc<Vault>>,
+    pub(crate) keys: Option<Arc<KeyKeeper>>,
     pub(crate) random: SharedRandom,
     pub(crate) stop: CancellationToken,
 }
@@ -146,8 +148,13 @@ impl BackupService {
         let barriers = try_join_all(groups.map(|group| group.consensus.read_index()));
         let barriers = tokio::try_join!(self.consensus.read_index(), barriers);
         let (_, indexes) = barriers.map_err(|error| unavailable(error.to_string()))?;
-        let taken = self.taken();
-        let mut parts = self.freeze_messages(indexes);
+        let keys = self.current_keys().await?;
+        let taken = self.taken(keys.as_ref());
+        let mut parts = self.freeze_messages(indexes, keys.as_ref());
+        // A former master key must not encrypt a state that has the next one.
+        if self.current_keys().await? != keys {
+            return Err(Status::unavailable("the master key has just been rotated"));
+        }
         let keep_holding = async {
             loop {
                 tokio::time::sleep(Duration::from_millis(STALLED_MS / 2)).await;
@@ -169,20 +176,28 @@ impl BackupService {
         Ok((head, content.inspect(move |_| hold.moves()).boxed()))
     }
 
+    async fn current_keys(&self) -> Result<Option<KeySet>, Status> {
+        match &self.keys {
+            Some(keeper) => replicated_keys(keeper, &self.consensus).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
     /// Freezes all groups of the message log. `indexes` are the results of their read barriers.
-    fn freeze_messages(&self, indexes: Vec<u64>) -> BackupParts {
-        let (id, vault) = (self.random.uuid(), self.vault.as_deref());
+    fn freeze_messages(&self, indexes: Vec<u64>, keys: Option<&KeySet>) -> BackupParts {
+        let id = self.random.uuid();
+        let vault = keys.map(|keys| Arc::new(keys.master.vault()));
         let groups = self.messages.groups.iter().zip(indexes).enumerate();
         let frozen = groups.map(|(number, (group, index))| {
             let (info, write) = messages::freeze(group, index);
-            let cipher = ChunkCipher::new(self.vault.clone(), &id, number);
+            let cipher = ChunkCipher::new(vault.clone(), &id, number);
             (info, messages::chunks(write, cipher, self.random.clone()))
         });
         let (message_groups, messages) = frozen.unzip();
         BackupParts {
             inventory: Inventory {
                 id,
-                key_check: vault.and_then(|vault| backup::key_check(vault, &self.random)),
+                key_ring: keys.map(|keys| keys.encrypt(&[], &self.random)),
                 documents: Default::default(),
                 message_groups,
                 management_account: self
@@ -218,7 +233,7 @@ impl BackupService {
         Ok(())
     }
 
-    fn taken(&self) -> MetadataSnapshot {
+    fn taken(&self, keys: Option<&KeySet>) -> MetadataSnapshot {
         let term = self.consensus.leadership().term;
         self.consensus.read(|machine| {
             let functions = &machine.state().functions;
@@ -227,7 +242,7 @@ impl BackupService {
             // Take a copy of the state and serialize it later, so that commands can be applied
             // during the serialization.
             let mut metadata = machine.freeze();
-            if let Some(vault) = self.vault.clone() {
+            if let Some(vault) = keys.map(|keys| keys.master.vault()) {
                 let accounts = functions.accounts().cloned().collect();
                 let (plain, random) = (metadata, self.random.clone());
                 metadata = Box::new(move || backup::encrypt(&plain(), accounts, &vault, &random));

@@ -126,6 +126,8 @@ impl Catalog for CatalogService {
         &self,
         requests: Request<Streaming<pb::FollowRequest>>,
     ) -> Result<Response<Self::FollowStream>, Status> {
+        let keys = self.environments.wait_for_keys().await;
+        keys.map_err(|error| Status::unavailable(error.to_string()))?;
         let worker = calling_worker(&requests);
         let own = worker.map(|worker| self.followers.admit(worker));
         let place = (own.transpose()?, self.acquire_slot()?);

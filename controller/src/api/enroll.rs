@@ -109,6 +109,9 @@ impl TrustService {
         for name in enrollment::files_for(roles) {
             let path = self.machine_dir.join(&name);
             match tokio::fs::read_to_string(&path).await {
+                Ok(text) if name == enrollment::SECRETS_FILE => {
+                    files.insert(name, enrollment::secrets_for(roles, &text));
+                }
                 Ok(text) => drop(files.insert(name, text)),
                 Err(error)
                     if error.kind() == ErrorKind::NotFound && name.starts_with("options/") => {}

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use hearth_core::control::{ControlReply, ControlRequest};
+use hearth_core::error::Error;
 use hearth_core::function::{Function, FunctionConfig};
 use hearth_core::ids::AccountId;
 use hearth_core::name::FunctionName;
@@ -14,12 +15,11 @@ use hearth_node::credentials::Vault;
 use hearth_node::random::SharedRandom;
 use tracing::warn;
 
-use crate::encryption;
-use crate::options::Options;
+use crate::keys::SharedKeys;
 
 /// Encrypts and decrypts secrets, if the operator gave this controller a key.
 #[derive(Debug)]
-pub(crate) struct SecretCipher(Option<Vault>);
+pub(crate) struct SecretCipher(SharedKeys);
 
 type Variables = BTreeMap<String, String>;
 
@@ -36,8 +36,13 @@ fn document_purpose(account: &AccountId, key: &Key) -> String {
 }
 
 impl SecretCipher {
-    pub(crate) fn new(options: &Options) -> Self {
-        Self(encryption::vault(options))
+    pub(crate) fn new(keys: SharedKeys) -> Self {
+        Self(keys)
+    }
+
+    /// Waits until the controller has its keys. Call it before the other methods.
+    pub(crate) async fn wait_for_keys(&self) -> Result<(), Error> {
+        self.0.wait().await
     }
 
     /// Returns the request with its secrets encrypted, so that it can be written to the log.
@@ -46,8 +51,8 @@ impl SecretCipher {
         mut request: ControlRequest,
         random: &SharedRandom,
     ) -> ControlRequest {
-        if let Some(vault) = &self.0 {
-            encrypt_secrets_in(&mut request, vault, random);
+        if let Some(keys) = self.0.get() {
+            encrypt_secrets_in(&mut request, &keys.secrets, random);
         }
         request
     }
@@ -82,12 +87,14 @@ impl SecretCipher {
     /// Decrypts the secrets of documents. A secret that this controller's keys cannot decrypt stays
     /// encrypted.
     pub(crate) fn decrypt_documents(&self, account: &AccountId, page: &mut Page) {
-        let Some(vault) = &self.0 else { return };
+        let Some(keys) = self.0.get() else { return };
         for (key, document) in &mut page.documents {
             let Some(Secret::Sealed(encrypted)) = &document.content.secret else {
                 continue;
             };
-            let plain = vault.open(&document_purpose(account, key), encrypted);
+            let plain = keys
+                .secrets
+                .open(&document_purpose(account, key), encrypted);
             match plain.and_then(|plain| String::from_utf8(plain).ok()) {
                 Some(plain) => document.content.secret = Some(Secret::Plain(plain)),
                 None => {
@@ -102,10 +109,8 @@ impl SecretCipher {
         let Some(encrypted) = &config.sealed_environment else {
             return true;
         };
-        let plain = self
-            .0
-            .as_ref()
-            .and_then(|vault| vault.open(purpose, encrypted));
+        let keys = self.0.get();
+        let plain = keys.and_then(|keys| keys.secrets.open(purpose, encrypted));
         let Some(variables) = plain.and_then(|plain| serde_json::from_slice(&plain).ok()) else {
             return false;
         };
@@ -165,17 +170,18 @@ fn encrypt_documents(transaction: &mut Transaction, vault: &Vault, random: &Shar
 mod tests {
     use hearth_core::function::ConfigPatch;
     use hearth_core::store::{self, Document, DocumentContent, DocumentWrite, JsonBody};
+    use hearth_node::credentials::{KeySet, MasterKey};
     use hearth_node::random::SystemRandom;
 
     use super::*;
 
-    /// Returns a cipher with a master key for each letter. The first is the current one.
-    fn environments(letters: &[&str]) -> SecretCipher {
-        let keys: Vec<String> = letters.iter().map(|letter| letter.repeat(32)).collect();
-        SecretCipher::new(&Options {
-            master_key: keys.join(",").parse().ok(),
-            ..Options::default()
-        })
+    fn new_keys() -> KeySet {
+        let random = SystemRandom::shared();
+        KeySet::generate(MasterKey::generate(&random), &random)
+    }
+
+    fn cipher(keys: KeySet) -> SecretCipher {
+        SecretCipher::new(SharedKeys::fixed(keys, "c"))
     }
 
     fn update(name: &str, value: &str) -> ControlRequest {
@@ -210,7 +216,8 @@ mod tests {
 
     #[test]
     fn sealed_variables_open_only_for_their_function_and_key() {
-        let own = environments(&["s"]);
+        let mut keys = new_keys();
+        let own = cipher(keys.clone());
         let request = own.encrypt_request(update("f", "hush"), &SystemRandom::shared());
         assert!(!serde_json::to_string(&request).unwrap().contains("hush"));
         let encrypted = config(&request);
@@ -223,14 +230,15 @@ mod tests {
         };
         assert_eq!(opens(&own, "f"), Some(config(&update("f", "hush"))));
         assert_eq!(opens(&own, "g"), None);
-        assert_eq!(opens(&environments(&["t"]), "f"), None);
-        assert_eq!(opens(&environments(&[]), "f"), None);
-        assert!(opens(&environments(&["t", "s"]), "f").is_some());
+        assert_eq!(opens(&cipher(new_keys()), "f"), None);
+        assert_eq!(opens(&SecretCipher::new(SharedKeys::default()), "f"), None);
+        keys.cluster = keys.cluster.replaced(&SystemRandom::shared());
+        assert!(opens(&cipher(keys), "f").is_some());
     }
 
     #[test]
     fn encrypted_secrets_open_only_for_their_own_document() {
-        let own = environments(&["s"]);
+        let own = cipher(new_keys());
         let account: AccountId = "123456789012".parse().unwrap();
         let content = DocumentContent {
             schema: 1,
@@ -274,7 +282,8 @@ mod tests {
 
     #[test]
     fn without_a_key_nothing_is_sealed() {
-        let none = environments(&[]).encrypt_request(update("f", "x"), &SystemRandom::shared());
+        let none = SecretCipher::new(SharedKeys::default())
+            .encrypt_request(update("f", "x"), &SystemRandom::shared());
         assert_eq!(none, update("f", "x"));
     }
 }

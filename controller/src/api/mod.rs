@@ -13,6 +13,7 @@ pub(crate) mod environments;
 pub(crate) mod follow;
 pub(crate) mod forward;
 mod interfaces;
+pub(crate) mod keys;
 mod log_groups;
 pub(crate) mod operations;
 mod page;

@@ -49,6 +49,7 @@ impl Operations {
         request: ControlRequest,
         token: Option<String>,
     ) -> Result<ControlReply> {
+        self.environments.wait_for_keys().await?;
         let request = self.environments.encrypt_request(request, &self.random);
         if has_plain_secret(&request) {
             let text = "The controllers have no key to encrypt secrets with. Set [environments] key in their options.";

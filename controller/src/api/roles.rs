@@ -13,9 +13,10 @@ use hearth_core::ids::{AccountId, UnixMs};
 use hearth_core::policy::Policy;
 use hearth_core::store::{DocumentType as _, Documents, Key};
 use hearth_node::NodeEnv;
-use hearth_node::credentials::{IdentityKey, KeyPurpose, MasterKey, Session, SessionOwner, Vault};
+use hearth_node::credentials::{IdentityKey, Session, SessionOwner};
 use hearth_proto::internal::v1 as pb;
 
+use crate::keys::SharedKeys;
 use crate::options::IamOptions;
 
 /// Lifetime of role credentials. They are renewed halfway, so a new sandbox gets credentials with
@@ -26,14 +27,13 @@ const RENEWED_BEFORE_MS: u64 = LIFE_MS / 2;
 
 /// Issues role credentials for functions. It issues none without a master key.
 pub(crate) struct CredentialIssuer {
-    vault: Option<Vault>,
+    keys: SharedKeys,
     identity: Option<IdentityTokenIssuer>,
     node_env: NodeEnv,
 }
 
 /// The issuer of identity tokens, which prove to outside services that a function is genuine.
 struct IdentityTokenIssuer {
-    key: IdentityKey,
     issuer: String,
     audiences: Vec<String>,
     region: String,
@@ -50,6 +50,7 @@ impl IdentityTokenIssuer {
     /// issued now. Returns an empty string if the token cannot be created.
     fn token(
         &self,
+        key: &IdentityKey,
         function: &Function,
         role: &IamEntity,
         now_ms: u64,
@@ -69,7 +70,7 @@ impl IdentityTokenIssuer {
             UnixMs(now_ms),
             UnixMs(now_ms + LIFE_MS),
         );
-        self.key.sign(&claims).unwrap_or_default()
+        key.sign(&claims).unwrap_or_default()
     }
 }
 
@@ -89,18 +90,13 @@ impl CredentialIssuer {
     /// they get no identity tokens.
     pub(crate) fn new(
         options: &IamOptions,
-        master_key: Option<&MasterKey>,
-        cluster_id: &str,
+        keys: SharedKeys,
         region: &str,
         node_env: NodeEnv,
     ) -> Self {
-        let key = master_key.map(|master| master.signing_key(KeyPurpose::Sessions).0);
-        let key = key.as_deref();
-        let signing = key.filter(|_| !options.issuer.is_empty());
         Self {
-            vault: key.map(|key| Vault::new([key], cluster_id)),
-            identity: signing.map(|key| IdentityTokenIssuer {
-                key: IdentityKey::new(key, cluster_id),
+            keys,
+            identity: (!options.issuer.is_empty()).then(|| IdentityTokenIssuer {
                 issuer: options.issuer.clone(),
                 audiences: options.audiences.clone(),
                 region: region.to_owned(),
@@ -110,7 +106,7 @@ impl CredentialIssuer {
     }
 
     pub(super) fn is_on(&self) -> bool {
-        self.vault.is_some()
+        self.keys.get().is_some()
     }
 
     pub(super) fn now_ms(&self) -> u64 {
@@ -125,7 +121,7 @@ impl CredentialIssuer {
         documents: &Documents,
         provided: &mut IssuedCredentialsByRole,
     ) -> Vec<pb::RoleCredentials> {
-        let Some(vault) = &self.vault else {
+        let Some(keys) = self.keys.get() else {
             return Vec::new();
         };
         let now_ms = self.node_env.clock.unix_ms();
@@ -160,7 +156,7 @@ impl CredentialIssuer {
                 None,
                 now_ms,
                 now_ms + LIFE_MS,
-                vault,
+                &keys.sessions,
                 &self.node_env.random,
             );
             let Some(issued) = issued else { continue };
@@ -180,7 +176,7 @@ impl CredentialIssuer {
                 session_token: issued.token,
                 expires_ms: issued.expires_ms,
                 identity_token: self.identity.as_ref().map_or_else(String::new, |identity| {
-                    identity.token(function, &role, now_ms, &self.node_env)
+                    identity.token(&keys.identity, function, &role, now_ms, &self.node_env)
                 }),
             });
         }
@@ -212,6 +208,7 @@ mod tests {
     use hearth_core::ids::{Digest, UnixMs};
     use hearth_core::store::{DocumentContent, DocumentWrite, JsonBody, Transaction};
     use hearth_node::clock::ManualClock;
+    use hearth_node::credentials::{KeyPurpose, KeySet, MasterKey, Vault};
     use serde_json::json;
 
     use super::*;
@@ -332,12 +329,14 @@ mod tests {
             ..NodeEnv::system()
         };
         let master = MasterKey::generate(&node_env.random);
-        let key = master.signing_key(KeyPurpose::Sessions).0;
+        let set = KeySet::generate(master, &node_env.random);
+        let key = set.cluster.signing_key(KeyPurpose::Sessions).0;
+        let keys = SharedKeys::fixed(set, "c");
         let mut options = IamOptions {
             issuer: "https://h".into(),
             ..IamOptions::default()
         };
-        let issuer = CredentialIssuer::new(&options, Some(&master), "c", "us-east-1", node_env);
+        let issuer = CredentialIssuer::new(&options, keys.clone(), "us-east-1", node_env);
         let mut state = configured();
         create(&mut state, 50, LAMBDA_SERVICE);
         let name = "f".parse().unwrap();
@@ -386,15 +385,15 @@ mod tests {
             1
         );
         options.issuer.clear();
-        let no_issuer =
-            CredentialIssuer::new(&options, Some(&master), "c", "us-east-1", NodeEnv::system());
+        let no_issuer = CredentialIssuer::new(&options, keys, "us-east-1", NodeEnv::system());
         let due = no_issuer.due_credentials(
             &function,
             &state.documents,
             &mut IssuedCredentialsByRole::default(),
         );
         assert_eq!((due.len(), due[0].identity_token.as_str()), (1, ""));
-        let off = CredentialIssuer::new(&options, None, "c", "us-east-1", NodeEnv::system());
+        let no_keys = SharedKeys::default();
+        let off = CredentialIssuer::new(&options, no_keys, "us-east-1", NodeEnv::system());
         assert!(
             off.due_credentials(
                 &function,

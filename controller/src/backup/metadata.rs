@@ -12,8 +12,6 @@ use crate::raft::{Machine as _, RestoreError};
 /// Size of the chunks in which the snapshot is encrypted, bytes. Encrypting chunk by chunk keeps
 /// temporary copies small.
 const CHUNK_BYTES: usize = 1 << 20;
-/// The encryption context of a key check.
-const KEY_CHECK: &str = "backup key";
 /// The first bytes of the encrypted form.
 const PREFIX: &[u8] = br#"{"encrypted":"#;
 
@@ -34,7 +32,7 @@ fn purpose(id: &str, number: usize, count: usize) -> String {
     format!("backup\n{id}\n{number}\n{count}")
 }
 
-/// Encrypts a snapshot with the cluster's current key.
+/// Encrypts a snapshot with the current master key.
 pub(crate) fn encrypt(
     snapshot: &[u8],
     accounts: Vec<AccountId>,
@@ -54,15 +52,6 @@ pub(crate) fn encrypt(
         accounts,
     };
     serde_json::to_vec(&metadata).expect("texts have no failing serializers")
-}
-
-/// Returns a value by which [`has_key`] recognizes the vault's current key.
-pub(crate) fn key_check(vault: &Vault, random: &SharedRandom) -> Option<String> {
-    vault.encrypt(KEY_CHECK, b"", random)
-}
-
-pub(super) fn has_key(check: &str, vault: Option<&Vault>) -> bool {
-    vault.is_some_and(|vault| vault.open(KEY_CHECK, check).is_some())
 }
 
 /// Returns the snapshot in `metadata`, or `None` if the vault does not have its key.

@@ -32,7 +32,8 @@ use std::collections::BTreeMap;
 use std::io;
 
 pub(crate) use bucket::BackupBucket;
-pub(crate) use metadata::{encrypt, key_check};
+use hearth_node::credentials::KeyRing;
+pub(crate) use metadata::encrypt;
 pub(crate) use pending::PendingRestore;
 pub use pending::{check_key, is_pending};
 pub use read::{VerifyError, storage_part, verify};
@@ -97,8 +98,8 @@ pub struct Manifest {
 pub struct Inventory {
     /// A random id that binds encrypted chunks to this backup.
     pub id: String,
-    /// An empty text, encrypted with the backup's key. `None` if the cluster has no key.
-    pub key_check: Option<String>,
+    /// The cluster's keys, encrypted with the backup's master key. `None` if it has none.
+    pub key_ring: Option<KeyRing>,
     /// The number of documents by their kind.
     pub documents: BTreeMap<String, u64>,
     pub message_groups: Vec<MessageGroupInfo>,
@@ -240,9 +241,10 @@ impl Manifest {
 
 impl Inventory {
     fn check_options(&self, options: &crate::Options) -> Result<(), RestoreError> {
-        let vault = crate::encryption::vault(options);
-        let check = self.key_check.as_ref();
-        if check.is_some_and(|check| !metadata::has_key(check, vault.as_ref())) {
+        let master = options.master_key.as_ref();
+        if let Some(ring) = &self.key_ring
+            && master.and_then(|master| ring.decrypt(master)).is_none()
+        {
             return Err(RestoreError::Key);
         }
         match self.message_groups.len() {
@@ -382,7 +384,7 @@ mod tests {
         let parts = BackupParts {
             inventory: Inventory {
                 id: "id".to_owned(),
-                key_check: None,
+                key_ring: None,
                 management_account: None,
                 documents: BTreeMap::new(),
                 message_groups: Vec::new(),

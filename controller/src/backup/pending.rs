@@ -162,9 +162,7 @@ impl PendingRestore {
         let Some(inventory) = &self.inventory else {
             return Ok(0);
         };
-        let vault = vault
-            .filter(|_| inventory.key_check.is_some())
-            .map(Arc::new);
+        let vault = vault.filter(|_| inventory.key_ring.is_some()).map(Arc::new);
         let (log_dir, count) = (
             dir.join(crate::messages::PATH),
             inventory.message_groups.len(),

@@ -155,6 +155,10 @@ async fn write(
         metadata,
     };
     pending.save(&new.data_dir)?;
+    let inventory = manifest.inventory.as_ref();
+    if let Some(ring) = inventory.and_then(|inventory| inventory.key_ring.as_ref()) {
+        crate::keys::write_ring(&new.data_dir, ring).map_err(failed(&new.data_dir))?;
+    }
     let owner = DataDirOwner {
         cluster_id: cluster_id.clone(),
         role: "controller".to_owned(),

@@ -1,8 +1,8 @@
 //! Encryption at rest (docs/internals/adr/0042). All Raft groups write their logs and snapshots
 //! through one [`Storage`], and [`wrap`] encrypts everything that passes through it.
 //!
-//! Each controller has a random data key in the file `data.key`, encrypted with the cluster's key.
-//! After a change of the cluster's key, only that file is written again.
+//! Each controller has a random data key in the file `data.key`, encrypted with the master key.
+//! After a rotation of the master key, only that file is written again.
 
 mod cipher;
 mod storage;
@@ -11,7 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use hearth_node::credentials::{KeyPurpose, Vault};
+use hearth_node::credentials::{MasterKey, Vault};
 use hearth_node::random::SharedRandom;
 
 use self::cipher::{Cipher, DATA_KEY_BYTES};
@@ -25,20 +25,23 @@ const PURPOSE: &str = "data key";
 pub(crate) const KEY_ADVICE: &str = "Provide the master key that encrypted it: as master.key in the data directory of \
     `hearth up`, or as HEARTH_MASTER_KEY";
 
-/// The reasons why the data key is not available.
+/// The reasons why a controller's keys are not available.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    /// None of the configured keys decrypts the data key.
+    /// The configured key does not decrypt a key file.
     #[error("{} is encrypted with another key. {KEY_ADVICE}", .0.display())]
     WrongKey(PathBuf),
-    /// The file of the data key cannot be read or written.
-    #[error("cannot read or write {KEY_FILE}")]
+    /// This controller's master key does not decrypt the replicated key ring.
+    #[error("the cluster has another master key than this controller: set HEARTH_MASTER_KEY to it")]
+    OtherMasterKey,
+    /// A key file cannot be read or written.
+    #[error("cannot read or write a key file in the data directory")]
     Io(#[from] io::Error),
 }
 
-/// Returns the cluster's keys, or `None` if the operator configured none.
+/// Returns a vault with the configured master key, if there is one.
 pub(crate) fn vault(options: &Options) -> Option<Vault> {
-    Some(options.master_key.as_ref()?.vault(KeyPurpose::Controllers))
+    options.master_key.as_ref().map(MasterKey::vault)
 }
 
 /// Wraps `storage` so that it encrypts with the data key in `dir`, and creates that key on first
@@ -66,7 +69,7 @@ pub(crate) fn wrap(
     let wrong_key = || KeyError::WrongKey(path.clone());
     let key = key.ok_or_else(wrong_key)?;
     let cipher = Cipher::new(&key, random.clone()).ok_or_else(wrong_key)?;
-    // Re-encrypt the data key with the current cluster key on every start, so that older cluster
+    // Re-encrypt the data key with the current master key on every call, so that former master
     // keys are no longer needed to read it.
     let encrypted = vault.and_then(|vault| vault.encrypt(PURPOSE, &key, random));
     match save(&*files, dir, &encrypted.ok_or_else(wrong_key)?) {

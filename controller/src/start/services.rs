@@ -5,6 +5,8 @@ use std::sync::Arc;
 use hearth_node::disk::DiskBudget;
 use hearth_node::grpc::ClusterIdCheckLayer;
 use hearth_proto::internal::v1 as pb;
+use pb::backups_server::BackupsServer;
+use pb::keys_server::KeysServer;
 use pb::segment_store_server::SegmentStoreServer;
 use pb::trust_server::TrustServer;
 use tonic::service::Routes;
@@ -19,6 +21,7 @@ use crate::api::control::ControlService;
 use crate::api::environments::SecretCipher;
 use crate::api::follow::Followers;
 use crate::api::forward::ControllerChannels;
+use crate::api::keys::KeysService;
 use crate::api::operations::Operations;
 use crate::api::readers::Readers;
 use crate::api::registry::RegistryService;
@@ -28,12 +31,13 @@ use crate::api::trust::TrustService;
 use crate::backup::StorageClient;
 use crate::blobs::BlobPeerService;
 use crate::blobs::shares::UploadShares;
+use crate::keys::SharedKeys;
+use crate::leader;
 use crate::mirror::ReplicaChecker;
-use crate::options::{BlobStoreKind, Options};
+use crate::options::BlobStoreKind;
 use crate::promotion::LearnerPromoter;
 use crate::segments::service::SegmentService;
 use crate::segments::{SegmentStore, compactor};
-use crate::{encryption, leader};
 
 /// Largest message that the certificate service accepts. It is small because callers without a
 /// certificate can reach that service, and a real certificate request has only a few hundred bytes.
@@ -95,7 +99,6 @@ impl ControllerComponents {
             consensus: self.consensus.clone(),
             shares: self.upload_shares(),
         };
-        let backups = self.backups(stores);
         let max = self.options.server.max_message_size.as_usize();
         let control = pb::control_server::ControlServer::new(control)
             .max_decoding_message_size(max)
@@ -114,9 +117,10 @@ impl ControllerComponents {
             .add_service(registry)
             .add_service(pb::cluster_admin_server::ClusterAdminServer::new(admin))
             .add_service(pb::blobs_server::BlobsServer::new(blobs))
-            .add_service(pb::backups_server::BackupsServer::new(backups))
+            .add_service(BackupsServer::new(self.backups(stores)))
             .add_service(self.segments(stores))
             .add_service(trust)
+            .add_service(self.keys_service())
             .add_service(message_peers)
             .add_service(message_log);
         ClusterIdCheckLayer::new(self.identity.clone()).layer(routes.prepare())
@@ -178,18 +182,25 @@ impl ControllerComponents {
         SegmentService::server(store, self.upload_shares())
     }
 
+    fn shared_keys(&self) -> SharedKeys {
+        let keys = self.keys.as_ref().map(|keeper| keeper.shared());
+        keys.unwrap_or_default()
+    }
+
+    fn keys_service(&self) -> KeysServer<KeysService> {
+        KeysServer::new(KeysService {
+            keeper: self.keys.clone(),
+            consensus: self.consensus.clone(),
+            random: self.node_env.random.clone(),
+            region: self.options.region.clone(),
+        })
+    }
+
     fn issuer(&self) -> Arc<CredentialIssuer> {
-        let Options {
-            iam,
-            cluster_id,
-            region,
-            ..
-        } = &self.options;
         Arc::new(CredentialIssuer::new(
-            iam,
-            self.options.master_key.as_ref(),
-            cluster_id,
-            region,
+            &self.options.iam,
+            self.shared_keys(),
+            &self.options.region,
             self.node_env.clone(),
         ))
     }
@@ -218,7 +229,7 @@ impl ControllerComponents {
             store: Arc::clone(&stores.store),
             is_shared: self.options.blobs.store == BlobStoreKind::S3,
             running: stores.backups.clone(),
-            vault: encryption::vault(&self.options).map(Arc::new),
+            keys: self.keys.clone(),
             random: self.node_env.random.clone(),
             stop: self.shutdown.token(),
         }
@@ -231,7 +242,7 @@ impl ControllerComponents {
             random: self.node_env.random.clone(),
             metrics: Arc::clone(&self.metrics),
             blobs: Arc::clone(&stores.store),
-            environments: Arc::new(SecretCipher::new(&self.options)),
+            environments: Arc::new(SecretCipher::new(self.shared_keys())),
             state_max_bytes: self.options.raft.state_bytes.0,
         }
     }

@@ -9,17 +9,19 @@ use hearth_node::random::SharedRandom;
 use super::StartError;
 use crate::backup::PendingRestore;
 use crate::encryption;
+use crate::keys::KeyKeeper;
 use crate::options::Options;
 use crate::raft::storage::Storage;
 
-/// Returns the storage for all Raft groups.
+/// The storage for all Raft groups, and the keys if there is a master key.
+type StorageAndKeys = (Arc<dyn Storage>, Option<Arc<KeyKeeper>>);
+
 pub(super) async fn open(
     options: &Options,
     storage: Arc<dyn Storage>,
     random: &SharedRandom,
-) -> Result<Arc<dyn Storage>, StartError> {
-    let vault = encryption::vault(options);
-    if vault.is_none() {
+) -> Result<StorageAndKeys, StartError> {
+    if options.master_key.is_none() {
         tracing::warn!("logs, snapshots and backups are not encrypted: there is no master key");
     }
     let (dir, options, random) = (options.data_dir.clone(), options.clone(), random.clone());
@@ -31,6 +33,9 @@ pub(super) async fn open(
         if let Some(pending) = &mut pending {
             pending.decrypt(&options).map_err(StartError::Restore)?;
         }
+        let keeper = KeyKeeper::open(&options, &random).map_err(StartError::Key)?;
+        let keys = keeper.as_ref().and_then(|keeper| keeper.current());
+        let vault = keys.map_or_else(|| encryption::vault(&options), |keys| Some(keys.vault()));
         let storage = encryption::wrap(storage, &dir, vault.as_ref(), &random);
         let storage = storage.map_err(StartError::Key)?;
         if let Some(pending) = pending {
@@ -38,7 +43,7 @@ pub(super) async fn open(
                 .complete(&dir, &storage, vault, random.uuid())
                 .map_err(StartError::Restore)?;
         }
-        Ok(storage)
+        Ok((storage, keeper))
     };
     // Run inline on a simulated disk: it does not block, and an additional task would change the
     // deterministic schedule of every simulation seed.

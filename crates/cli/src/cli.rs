@@ -130,6 +130,11 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: crate::root_key::RootKeyCommand,
     },
+    /// Replace the master key, which protects the cluster's data, or show it.
+    MasterKey {
+        #[command(subcommand)]
+        command: crate::master_key::MasterKeyCommand,
+    },
     /// Show the usage of a month and what it costs.
     ///
     /// It needs the same variables as `hearth try`.

@@ -6,6 +6,7 @@ mod aws_client;
 mod backup;
 mod check;
 mod cli;
+mod cluster_key;
 mod connection;
 mod context;
 mod credentials;
@@ -135,6 +136,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Label(args) => trust::labels::run(args).await,
         Command::Revoke(args) => trust::revoke::run(args).await,
         Command::RootKey { command } => Box::pin(root_key::run(command)).await,
+        Command::MasterKey { command } => Box::pin(master_key::run(command)).await,
         Command::Try(args) => trial::run(args).await,
         Command::Accounts(args) => accounts::run(args).await,
         Command::Usage(args) => usage::run(args).await,

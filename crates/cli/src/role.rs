@@ -28,7 +28,7 @@ use tracing::{error, info, warn};
 
 use crate::cli::RoleArgs;
 use crate::trust::{self, CertificateRenewer, LocalNodeInfo};
-use crate::{credentials, master_key};
+use crate::{cluster_key, credentials, master_key};
 
 /// The offset between the sandbox uid ranges of two workers on one machine.
 const UID_STRIDE: u32 = 134_217_728;
@@ -52,6 +52,7 @@ pub(crate) async fn controller(args: RoleArgs) -> anyhow::Result<()> {
     let starting = Box::pin(async {
         options.master_key = Some(master_key::from_env(&options.region).await?);
         let keeper = controller_cert_renewer(&options, &NodeEnv::system()).await?;
+        cluster_key::catch_up(&options).await?;
         let controller = hearth_controller::start(options, NodeEnv::system()).await?;
         anyhow::Ok((keeper, controller))
     });
@@ -120,8 +121,8 @@ pub(crate) async fn gateway(args: RoleArgs) -> anyhow::Result<()> {
     let telemetry = begin("gateway", options.node_id, &mut options.telemetry)?;
     let mut stop = pin!(stop_requested(args.tied));
     let starting = Box::pin(async {
-        options.master_key = Some(master_key::from_env(&options.region).await?);
         let keeper = gateway_cert_renewer(&options, &NodeEnv::system()).await?;
+        options.cluster_key = Some(cluster_key::for_gateway(&options, args.tied).await?);
         let gateway = start_gateway(options, NodeEnv::system()).await?;
         anyhow::Ok((keeper, gateway))
     });
@@ -140,11 +141,6 @@ pub(crate) async fn storage(args: RoleArgs) -> anyhow::Result<()> {
         return Ok(());
     };
     options.validate().map_err(anyhow::Error::msg)?;
-    let keys = hearth_storage::node::NodeKeys {
-        master_key: master_key::from_env(&options.region).await?,
-        access_key_id: hearth_gateway::EMBEDDED_ACCESS_KEY_ID.to_owned(),
-        secret_access_key: config::Secret(hearth_gateway::STORAGE_NODE_SIGNING_KEY.to_owned()),
-    };
     if let Some(dir) = options.tls.own_dir(Some(&options.data_dir)) {
         trust::add_remembered_controllers(&mut options.controllers, &dir);
     }
@@ -162,6 +158,11 @@ pub(crate) async fn storage(args: RoleArgs) -> anyhow::Result<()> {
         };
         let node_env = NodeEnv::system();
         let keeper = trust::prepare(&options.tls, me, &node_env).await?;
+        let keys = hearth_storage::node::NodeKeys {
+            cluster_key: cluster_key::for_storage(&options).await?,
+            access_key_id: hearth_gateway::EMBEDDED_ACCESS_KEY_ID.to_owned(),
+            secret_access_key: config::Secret(hearth_gateway::STORAGE_NODE_SIGNING_KEY.to_owned()),
+        };
         let tcp: SharedNet = Arc::new(hearth_aws_client::StorageTcp);
         let node = hearth_storage::node::start(&options, keys, &tcp, &node_env).await?;
         anyhow::Ok((keeper, node))

@@ -17,7 +17,7 @@ use serde_json::json;
 
 use crate::cli::MembersArgs;
 use crate::context::ClusterContext;
-use crate::credentials::{self, ACCESS_KEY_VAR, Credentials, SECRET_VAR};
+use crate::credentials::{self, Credentials};
 use crate::machine::config_path;
 use crate::show;
 use crate::store::{OperatorStore, put};
@@ -124,20 +124,20 @@ fn save_copies(at: &MembersArgs, cluster_id: &str, key: &Credentials) -> anyhow:
     let file = config_path(SECRETS_FILE);
     match ClusterContext::local()? {
         Some(ClusterContext::Local(_, cluster)) if cluster.id == cluster_id && file.exists() => {
-            update_secrets_file(&file, key).with_context(|| file.display().to_string())
+            update_secrets_file(&file, &key.variables()).with_context(|| file.display().to_string())
         }
         _ => Ok(()),
     }
 }
 
-/// Replaces the root key in a file of variables. The file keeps its other lines, and its group,
-/// through which the controller reads it for machines that join.
-fn update_secrets_file(file: &Path, key: &Credentials) -> io::Result<()> {
+/// Replaces `variables`, which are lines, in a file of variables. The file keeps its other lines, and
+/// its group, through which the controller reads it for machines that join.
+pub(crate) fn update_secrets_file(file: &Path, variables: &str) -> io::Result<()> {
     let (old, metadata) = (std::fs::read_to_string(file)?, std::fs::metadata(file)?);
-    let mut text = key.variables();
+    let mut text = variables.to_owned();
     text.extend(old.split_inclusive('\n').filter(|line| {
         let name = line.split('=').next();
-        name != Some(ACCESS_KEY_VAR) && name != Some(SECRET_VAR)
+        variables.lines().all(|new| new.split('=').next() != name)
     }));
     write_atomic(file, text.as_bytes(), metadata.mode() & 0o777)?;
     std::os::unix::fs::chown(file, None, Some(metadata.gid()))
@@ -154,7 +154,7 @@ mod tests {
         let [old, new] = [(); 2].map(|()| credentials::generate(&NodeEnv::system()));
         let text = |key: &Credentials| key.variables() + "HEARTH_MASTER_KEY=k\n";
         write_atomic(&file, text(&old).as_bytes(), 0o640).unwrap();
-        update_secrets_file(&file, &new).unwrap();
+        update_secrets_file(&file, &new.variables()).unwrap();
         assert_eq!(std::fs::read_to_string(&file).unwrap(), text(&new));
         assert_eq!(std::fs::metadata(&file).unwrap().mode() & 0o777, 0o640);
     }

@@ -125,7 +125,6 @@ spec:
               exec: {command: [sleep, "5"]}
           env:
             {{- include "hearth.credentials" . | nindent 12 }}
-            {{- include "hearth.masterKey" . | nindent 12 }}
           ports:
             - {name: http, containerPort: 9100}
             - {name: admin, containerPort: 9101}

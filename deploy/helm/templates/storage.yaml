@@ -48,8 +48,6 @@ spec:
         {{- end }}
       containers:
         - {{- include "hearth.container" $role | nindent 10 }}
-          env:
-            {{- include "hearth.masterKey" . | nindent 12 }}
           ports:
             - {name: http, containerPort: 7600}
             - {name: admin, containerPort: 7680}

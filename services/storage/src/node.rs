@@ -14,7 +14,7 @@ use std::{fs, io};
 use hearth_node::NodeEnv;
 use hearth_node::admin::AdminServer;
 use hearth_node::config::Secret;
-use hearth_node::credentials::{KeyPurpose, MasterKey};
+use hearth_node::credentials::{ClusterKey, KeyPurpose};
 use hearth_node::data_dir::{DataDir, DataDirError, DataDirOwner, write_atomic};
 use hearth_node::disk::DiskBudget;
 use hearth_node::health::Health;
@@ -36,8 +36,8 @@ const SHUTDOWN_LIMIT: Duration = Duration::from_secs(10);
 /// The keys of a storage node, which do not come from its options.
 #[derive(Debug)]
 pub struct NodeKeys {
-    /// The cluster's master key. It protects the secret of the objects' keys.
-    pub master_key: MasterKey,
+    /// The cluster key. It protects the secret of the objects' keys.
+    pub cluster_key: ClusterKey,
     /// The access key with which gateways sign their requests. The next field is its secret.
     pub access_key_id: String,
     pub secret_access_key: Secret,
@@ -123,7 +123,7 @@ pub async fn start(
         account: options.account_id.clone(),
         access_key_id: keys.access_key_id.clone(),
         secret_access_key: keys.secret_access_key.clone(),
-        sealing_keys: keys.master_key.storage_keys(KeyPurpose::Objects),
+        sealing_keys: keys.cluster_key.storage_keys(KeyPurpose::Objects),
     };
     let failed = |name| move |error| NodeError::Server(name, error);
     let s3 = s3::open(of("s3"), &space, node_env).await;

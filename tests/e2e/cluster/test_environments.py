@@ -5,8 +5,6 @@ import base64
 import shutil
 import subprocess
 
-import pytest
-
 from support.at_rest import holders, restored
 from support.harness import HEARTH, Cluster, active, create, invoke, until
 from support.stand_in import StandIn
@@ -82,32 +80,3 @@ def test_the_key_may_be_one_that_a_key_service_sealed(tmp_path, monkeypatch):
     # Without the service nothing starts, and the reason is told.
     done = subprocess.run(cluster.command(), capture_output=True, text=True, timeout=60)
     assert done.returncode != 0 and "KMS" in done.stderr, done.stderr
-
-
-def test_functions_run_again_once_the_controllers_have_the_right_key_back(tmp_path):
-    # The embedded storage would not start without the first key.
-    cluster = Cluster(tmp_path / "c", extra=["--no-storage"]).start()
-
-    def restart(*keys):
-        cluster.stop()
-        cluster.master_key_file.write_text(",".join(keys))
-        return cluster.start().client(retries=4)
-
-    try:
-        for name in ("f", "g"):
-            create(cluster.client(), name, APP, Environment={"Variables": {"PASSWORD": MARKER}})
-        old, new = cluster.master_key_file.read_text(), "k" * 32
-        # One start with both keys is enough for the disk, but the variables still need the old key.
-        restart(new, old)
-        client = restart(new)
-        with pytest.raises(client.exceptions.KMSAccessDeniedException) as refused:
-            invoke(client, "f")
-        assert refused.value.response["ResponseMetadata"]["HTTPStatusCode"] == 502
-        shown = client.get_function_configuration(FunctionName="g")["Environment"]
-        assert shown["Error"]["ErrorCode"] == "AccessDeniedException" and "Variables" not in shown
-        client.update_function_configuration(FunctionName="g", Environment={"Variables": {"PASSWORD": "new"}})
-        active(client, "g")
-        assert until(lambda: invoke(client, "g")[1], "the function runs") == "new"
-        assert invoke(restart(new, old), "f")[1] == MARKER
-    finally:
-        cluster.stop()

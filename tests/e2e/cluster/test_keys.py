@@ -2,22 +2,25 @@
 
 import contextlib
 import json
+import os
+import signal
 import subprocess
+import threading
 
 import boto3
 import botocore.config
 import pytest
-from botocore.exceptions import ClientError
+from botocore.exceptions import BotoCoreError, ClientError
 
 from support.at_rest import holders, restored
-from support.harness import HEARTH, Cluster, create, invoke, until
-from support.rolling import Balanced, create_functions
+from support.harness import HEARTH, Cluster, Threads, create, invoke, until
+from support.rolling import Balanced, create_functions, is_ready
 
 APP = {"app.py": "import os\ndef handler(event, context):\n    return os.environ['PASSWORD']\n"}
 
 
-def hearth(*words):
-    done = subprocess.run([HEARTH, *words], capture_output=True, text=True, timeout=120)
+def hearth(*words, **variables):
+    done = subprocess.run([HEARTH, *words], env=os.environ | variables, capture_output=True, text=True, timeout=120)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -70,36 +73,98 @@ class Data:
         assert invoke(cluster.client(retries=4), "f")[1] == "hush"
 
 
-def test_a_backup_needs_only_the_master_key_and_a_former_one_only_decrypts(tmp_path):
-    file, data = tmp_path / "backup.tar", tmp_path / "restored"
-    with contextlib.ExitStack() as cleanup:
-        old = Cluster(tmp_path / "c").start()
-        cleanup.callback(old.stop)
-        items, old_root = Data(old), old.info["secret_access_key"]
-        create_functions(old)
-        with Balanced(old, "load") as load:
-            load.more(20)
-            hearth("backup", file, "--data-dir", old.data_dir / "data")
-        assert not load.failed, load.failed[:5]
-        old.stop()
+class SessionReads(Threads):
+    """Reads an object at both gateways, with a session that was issued before."""
 
+    def __init__(self, cluster, session):
+        super().__init__()
+        self.count, self.failed = 0, []
+        self.threads = [threading.Thread(target=self.read, args=(client(cluster, session, "s3", n),)) for n in (0, 1)]
+
+    def read(self, s3):
+        while not self.stopping.wait(0.05):
+            try:
+                assert s3.get_object(Bucket="data", Key="k")["Body"].read() == b"hush"
+                self.count += 1
+            except (AssertionError, BotoCoreError, ClientError) as error:
+                self.failed.append(error)
+
+
+def session_of(cluster):
+    return cluster.client(service="sts", retries=4).get_session_token()["Credentials"]
+
+
+def assert_rejects(cluster, key_file, key):
+    """The stopped cluster does not start with this master key."""
+    key_file.write_text(key)
+    with pytest.raises(SystemExit, match="encrypted with another key"):
+        cluster.start()
+    (cluster.data_dir / "up.log").unlink()
+
+
+def test_the_master_key_is_replaced_under_load_and_the_old_one_decrypts_nothing_new(tmp_path):
+    file, data = tmp_path / "backup.tar", tmp_path / "c" / "data"
+    with contextlib.ExitStack() as cleanup:
+        cluster = Cluster(tmp_path / "c", controllers=3, gateways=2).start()
+        cleanup.callback(cluster.stop)
+        items, key_file, session = Data(cluster), cluster.master_key_file, session_of(cluster)
+        create_functions(cluster)
+        first = key_file.read_text()
+        with Balanced(cluster, "load") as load, SessionReads(cluster, session) as reads:
+            load.more(20)
+            second = hearth("master-key", "rotate", "--data-dir", data).strip()
+            hearth("backup", file, "--data-dir", data)
+            load.more(20)
+            count = reads.count
+            until(lambda: reads.count > count + 4 or reads.failed, "more reads")
+        assert not (load.failed or load.failed_writes or reads.failed), (load.failed, load.failed_writes, reads.failed)
+        assert key_file.read_text() == second != first
+        assert holders(first, data, file) == [] and holders(second, data, file) == [str(key_file)]
+
+        # A follower misses the next rotation, and then starts with the new key alone.
+        leader = until(cluster.leader, "a leader")
+        follower = [node for node in cluster.nodes("controller") if node["id"] != leader["id"]][-1]
+        os.kill(follower["pid"], signal.SIGSTOP)
+        try:
+            third = hearth("master-key", "rotate", "--data-dir", data).strip()
+        finally:
+            cluster.kill(follower)
+        cluster.wait_restarted(follower)
+        until(lambda: is_ready(follower), "the follower is back")
+        assert hearth("master-key", "show", "--data-dir", data).strip() == third == key_file.read_text()
+        old_root = cluster.info["secret_access_key"]
+        cluster.stop()
+        for former in (first, second):
+            assert_rejects(cluster, key_file, former)
+        key_file.write_text(third)
+        items.check(cluster.start())
+        assert is_accepted(cluster, session)
+        cluster.stop()
+
+        data = tmp_path / "restored"
+        key_file = data / "master.key"
         hearth("restore", file, "--data-dir", data)
-        master_key = old.master_key_file.read_text()
-        (data / "master.key").write_text(master_key)
+        key_file.write_text(first)
+        with pytest.raises(SystemExit, match="backup is encrypted with another key"):
+            restored(data, tmp_path)
+        key_file.write_text(second)
         new = restored(data, tmp_path)
         cleanup.callback(new.stop)
         assert new.info["secret_access_key"] != old_root
         items.check(new)
 
-        session = client(new, items.user).get_session_token()["Credentials"]
-        assert is_accepted(new, session)
+        # With the key in the environment the command writes no file, as with Helm or after an interruption.
+        session = session_of(new)
+        last = hearth("master-key", "rotate", "--cluster-key", "--data-dir", data, HEARTH_MASTER_KEY=second).strip()
         new.stop()
-        (data / "master.key").write_text("k" * 32)
-        with pytest.raises(SystemExit, match="encrypted with another key"):
-            new.start()
-        (data / "master.key").write_text("k" * 32 + "," + master_key)
+        assert key_file.read_text() == second
         items.check(new.start())
         assert not is_accepted(new, session)
+        hearth("master-key", "retire", "--data-dir", data)
+        new.stop()
+        assert_rejects(new, key_file, second)
+        key_file.write_text(last)
+        items.check(new.start())
 
 
 class UserOf:

@@ -161,20 +161,20 @@ def test_only_gateways_use_the_data_and_only_operators_and_controllers_take_back
 
 
 @slow
-def test_a_node_rejects_another_master_key_and_another_region(cluster, tmp_path):
+def test_a_node_returns_after_a_rotation_and_rejects_another_region(cluster, tmp_path):
     node, s3 = cluster.storage, clients(cluster)[0]
     s3.create_bucket(Bucket="rotated")
     s3.put_object(Bucket="rotated", Key="k", Body=b"kept")
     node.stop()
     try:
-        assert "HEARTH_MASTER_KEY" in node.refusal(master_key="k" * 32)
+        hearth(cluster, "master-key", "rotate")
         assert "us-east-1:000000000000" in node.refusal(region="eu-west-1")
         node.start(region="eu-west-1", data_dir=str(tmp_path))
         with pytest.raises(ClientError, match="its region and account are eu-west-1"):
             s3.list_buckets()
     finally:
         node.stop()
-        node.start(master_key="k" * 32 + "," + cluster.master_key_file.read_text())
+        node.start()
     assert s3.get_object(Bucket="rotated", Key="k")["Body"].read() == b"kept"
 
 

@@ -136,6 +136,9 @@ pub(crate) struct UpArgs {
     /// The cluster's master key, once it is loaded.
     #[arg(skip)]
     pub(crate) master_key: Option<hearth_node::credentials::MasterKey>,
+    /// The cluster key, once the master key has decrypted it.
+    #[arg(skip)]
+    pub(crate) cluster_key: Option<hearth_node::credentials::ClusterKey>,
     /// The weakest sandbox in which any function runs: native, or gvisor, which has its own kernel.
     /// Without this option, the cluster keeps its minimum, which is native at first.
     #[arg(long, help_heading = "Functions")]

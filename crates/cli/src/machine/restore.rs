@@ -16,7 +16,7 @@ use super::{data_path, one_line};
 use crate::backup::VerifiedBackup;
 use crate::backup::report::{Report, contents, summary};
 use crate::credentials::{self, SECRET_VAR};
-use crate::master_key::{self, Variables};
+use crate::master_key;
 
 /// Saves a new membership with the old cluster's secrets and data. Nothing is written unless the
 /// secrets and the options fit the backup.
@@ -27,11 +27,7 @@ pub(super) async fn save(
 ) -> anyhow::Result<()> {
     let named = || secrets_file.display().to_string();
     let mut secrets = std::fs::read_to_string(secrets_file).with_context(named)?;
-    let variables: Variables = secrets
-        .lines()
-        .filter_map(|line| line.split_once('='))
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .collect();
+    let variables = master_key::parse_variables(&secrets);
     let key = master_key::from_variables(&variables, &backup.manifest.region).await;
     if !variables.contains_key(SECRET_VAR) {
         secrets.insert_str(0, &credentials::generate(&NodeEnv::system()).variables());

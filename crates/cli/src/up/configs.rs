@@ -244,7 +244,7 @@ pub(crate) fn gateway(
         options.secret_access_key = hearth_gateway::Secret(credentials.secret_access_key.clone());
     }
     let mut options = with_overrides(args, node.role, options)?;
-    options.master_key.clone_from(&args.master_key);
+    options.cluster_key.clone_from(&args.cluster_key);
     options.domain = options
         .cluster_url(first.port())?
         .map(String::from)

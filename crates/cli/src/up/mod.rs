@@ -3,11 +3,11 @@
 //! crash.
 
 mod configs;
+mod keys;
 mod labels;
 mod logs;
 mod plan;
 mod ready;
-mod restore_check;
 mod screen;
 mod single;
 mod storage;
@@ -31,10 +31,10 @@ pub(crate) use self::plan::Role;
 use self::plan::{ClusterPlan, ClusterSpec, PlannedNode};
 use self::ready::ReadinessReporter;
 pub(crate) use self::storage::serve as serve_storage;
-use self::supervise::{SupervisedNode, Supervisor};
+use self::supervise::{SupervisedKeys, SupervisedNode, Supervisor};
 use crate::cli::{AuthMode, UpArgs, UpTls};
+use crate::credentials;
 use crate::trust::ca::{CaDir, ensure_issued};
-use crate::{credentials, master_key};
 
 /// The ports on which web frameworks in functions usually listen.
 const FUNCTION_PORTS: [u16; 4] = [3000, 5000, 8000, 8080];
@@ -70,8 +70,7 @@ pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
     certify(&args, &cluster, &node_env)?;
     let credentials =
         credentials::load_or_create(&args.data_dir.join("credentials.json"), &node_env)?;
-    args.master_key = Some(master_key::load_or_create(&args.data_dir, &cluster.region).await?);
-    restore_check::check_key(&args, &cluster)?;
+    keys::load(&mut args, &cluster, &node_env).await?;
     let storage = storage::start(&mut args, &cluster, &node_env).await?;
     if let Some(file) = &args.ready_file {
         // Remove the ready file of an earlier run, because it is out of date.
@@ -342,8 +341,14 @@ async fn supervised(
             grace: configs::grace(args, cluster, node)?,
         });
     }
-    let master_key = args.master_key.as_ref().context("there is no master key")?;
-    let supervisor = Supervisor::start(nodes, announcement.credentials, master_key, node_env)?;
+    let keys = SupervisedKeys {
+        data_dir: args.data_dir.clone(),
+        cluster_key: args
+            .cluster_key
+            .clone()
+            .context("there is no cluster key")?,
+    };
+    let supervisor = Supervisor::start(nodes, announcement.credentials, &keys, node_env)?;
     let outcome = tokio::select! {
         outcome = announcement.when_ready(&supervisor.pids, node_env) => outcome,
         outcome = interrupted() => outcome,

@@ -78,7 +78,7 @@ pub(super) async fn start(
     let gateway = gateway.context("a cluster has a gateway")?;
     let options = configs::gateway(args, cluster, gateway, None)?;
     let has_storage_node = !options.storage.address.is_empty();
-    let master_key = options.master_key.context("there is no master key")?;
+    let cluster_key = options.cluster_key.context("there is no cluster key")?;
     let configured = options.endpoints;
     if args.no_storage || has_storage_node {
         args.backup.storage_address = options.storage.address;
@@ -112,7 +112,7 @@ pub(super) async fn start(
             account: cluster.account_id.clone(),
             access_key_id: EMBEDDED_ACCESS_KEY_ID.to_owned(),
             secret_access_key: secret.clone(),
-            sealing_keys: master_key.storage_keys(KeyPurpose::Objects),
+            sealing_keys: cluster_key.storage_keys(KeyPurpose::Objects),
         };
         servers.push((service, options));
         endpoints.push((name, endpoint));

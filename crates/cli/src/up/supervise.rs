@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use hearth_node::NodeEnv;
-use hearth_node::credentials::MasterKey;
+use hearth_node::credentials::ClusterKey;
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -17,8 +17,9 @@ use tracing::{error, info, warn};
 
 use super::logs;
 use super::plan::{PlannedNode, Role};
+use crate::cluster_key::CLUSTER_KEY_VAR;
 use crate::credentials::{ACCESS_KEY_VAR, Credentials, SECRET_VAR};
-use crate::master_key::MASTER_KEY_VAR;
+use crate::master_key::{self, MASTER_KEY_VAR};
 
 /// The variable with the number of threads of a node's async runtime. tokio reads it.
 const THREADS_VAR: &str = "TOKIO_WORKER_THREADS";
@@ -124,7 +125,7 @@ impl Supervisor {
     pub(crate) fn start(
         nodes: Vec<SupervisedNode>,
         credentials: &Credentials,
-        master_key: &MasterKey,
+        keys: &SupervisedKeys,
         node_env: &NodeEnv,
     ) -> anyhow::Result<Self> {
         let executable = std::env::current_exe().context("finding the hearth executable")?;
@@ -140,7 +141,7 @@ impl Supervisor {
                 executable: executable.clone(),
                 node,
                 credentials: credentials.clone(),
-                master_key: master_key.clone(),
+                keys: keys.clone(),
                 pids: supervisor.pids.clone(),
                 position,
                 ending: supervisor.ending.clone(),
@@ -162,11 +163,19 @@ impl Supervisor {
     }
 }
 
+/// The sources of the keys with which nodes start.
+#[derive(Clone, Debug)]
+pub(crate) struct SupervisedKeys {
+    /// The directory of the master key. The key is read at each start, because it may be rotated.
+    pub(crate) data_dir: PathBuf,
+    pub(crate) cluster_key: ClusterKey,
+}
+
 struct NodeRestarter {
     executable: PathBuf,
     node: SupervisedNode,
     credentials: Credentials,
-    master_key: MasterKey,
+    keys: SupervisedKeys,
     pids: Pids,
     position: usize,
     ending: CancellationToken,
@@ -248,12 +257,16 @@ impl NodeRestarter {
         if self.node.node.role == Role::Gateway {
             command
                 .env(ACCESS_KEY_VAR, &self.credentials.access_key_id)
-                .env(SECRET_VAR, &self.credentials.secret_access_key);
+                .env(SECRET_VAR, &self.credentials.secret_access_key)
+                .env(
+                    CLUSTER_KEY_VAR,
+                    serde_json::to_string(&self.keys.cluster_key)?,
+                );
         }
-        if self.node.node.role == Role::Worker {
-            command.env_remove(MASTER_KEY_VAR);
+        if self.node.node.role == Role::Controller {
+            command.env(MASTER_KEY_VAR, master_key::text_of_up(&self.keys.data_dir)?);
         } else {
-            command.env(MASTER_KEY_VAR, self.master_key.text().0);
+            command.env_remove(MASTER_KEY_VAR);
         }
         command
             .spawn()
@@ -332,7 +345,10 @@ mod tests {
                 access_key_id: String::new(),
                 secret_access_key: String::new(),
             },
-            master_key: MasterKey::generate(&NodeEnv::system().random),
+            keys: SupervisedKeys {
+                data_dir: dir.path().to_owned(),
+                cluster_key: ClusterKey::generate(&NodeEnv::system().random),
+            },
             pids: supervisor.pids.clone(),
             position: 0,
             ending: supervisor.ending.clone(),

@@ -1,6 +1,6 @@
 //! The CA that signs a gateway's certificates for AWS's host names and the cluster's own.
 //!
-//! The key is derived from the master key, and the certificate is signed deterministically.
+//! The key is derived from the cluster key, and the certificate is signed deterministically.
 //! So all gateways have the same CA, byte for byte, without storing it.
 
 use std::fmt;

@@ -53,6 +53,9 @@ const TABLE: &[AccessRule] = &[
     ("MessageLog", "*", &[GATEWAY]),
     ("ClusterAdmin", "*", &[CONTROLLER, OPERATOR]),
     ("Backups", "*", &[OPERATOR]),
+    ("Keys", "GetClusterKey", &[GATEWAY, STORAGE]),
+    ("Keys", "GetKeyRing", &[CONTROLLER]),
+    ("Keys", "SyncKeys", &[OPERATOR]),
     // Operators upload runtimes and layers.
     ("Blobs", "Put", &[GATEWAY, OPERATOR]),
     ("Blobs", "*", &[GATEWAY]),
@@ -140,8 +143,8 @@ mod tests {
 
     #[test]
     fn each_role_may_call_what_it_needs_and_no_more() {
-        use NodeRole::{Controller, Gateway, Operator, Worker};
-        let table: [(&str, &[NodeRole]); 18] = [
+        use NodeRole::{Controller, Gateway, Operator, Storage, Worker};
+        let table: [(&str, &[NodeRole]); 21] = [
             ("RaftPeer/AppendEntries", &[Controller]),
             ("BlobPeer/PutBlob", &[Controller]),
             ("BlobPeer/GetBlob", &[Controller, Worker]),
@@ -157,6 +160,9 @@ mod tests {
             ("Catalog/RuntimeArchives", &[Worker]),
             ("Invocations/Exchange", &[Gateway]),
             ("Trust/CreateToken", &[Operator]),
+            ("Keys/GetClusterKey", &[Gateway, Storage]),
+            ("Keys/GetKeyRing", &[Controller]),
+            ("Keys/SyncKeys", &[Operator]),
             ("MessageLog/Append", &[Gateway]),
             ("MessageLog/Lease", &[Controller, Gateway]),
             ("MessageLog/Redrive", &[Gateway, Operator]),

@@ -69,7 +69,6 @@ impl NodeOptions {
 impl DocumentedOptions for NodeOptions {
     const SAMPLE: &'static str = concat!(
         r#"# A storage node serves S3, DynamoDB and Kinesis to the gateways. It is one replica: take backups (`hearth storage backup`).
-# It needs the cluster's master key in HEARTH_MASTER_KEY, which encrypts the objects.
 
 # This node's number, unique in the cluster. Default 301.
 node_id = 301
@@ -81,7 +80,7 @@ listen = "127.0.0.1:7600"
 admin_listen = "127.0.0.1:7680"
 # The directory of the buckets, tables and streams. Default /var/lib/hearth/storage.
 data_dir = "/var/lib/hearth/storage"
-# host:port of the controllers. They only issue and renew this node's certificate. Default one on this machine.
+# host:port of the controllers. They provide this node's certificate, and at each start the key of its objects. Default one on this machine.
 controllers = ["127.0.0.1:7400"]
 # The region and the account, as in the gateways' options. They cannot change later. Default us-east-1 and 000000000000.
 region = "us-east-1"

@@ -145,8 +145,8 @@ fn secret(
         return Ok(secret);
     };
     let opened = FileSecret::open(vault, &String::from_utf8_lossy(&encrypted));
-    let text = "the objects are encrypted with another key. Provide the master key of the first \
-        start: as master.key in the data directory of `hearth up`, or as HEARTH_MASTER_KEY";
+    let text = "the objects are encrypted with the key of another cluster. Restore that \
+        cluster's controllers from a backup";
     Ok(opened.ok_or_else(|| std::io::Error::other(text))?)
 }
 

@@ -1,8 +1,9 @@
 //! Loads the master key. It comes from the environment or from a file of its own, so no options
 //! file has it. A key management service (KMS) may have encrypted it.
 
+mod rotation;
+
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -11,6 +12,8 @@ use hearth_node::NodeEnv;
 use hearth_node::config::Secret;
 use hearth_node::credentials::MasterKey;
 use hearth_node::data_dir::write_atomic;
+
+pub(crate) use self::rotation::{MasterKeyCommand, run};
 
 /// The environment variable with the master key.
 pub(crate) const MASTER_KEY_VAR: &str = "HEARTH_MASTER_KEY";
@@ -31,54 +34,67 @@ fn environment() -> Variables {
         .collect()
 }
 
-/// Returns the master key of a node. `region` is the cluster's.
+/// Returns the variables of a file such as `/etc/hearth/secrets`.
+pub(crate) fn parse_variables(text: &str) -> Variables {
+    text.lines()
+        .filter_map(|line| line.split_once('='))
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect()
+}
+
+/// Returns the master key of a controller. `region` is the cluster's.
 pub(crate) async fn from_env(region: &str) -> anyhow::Result<MasterKey> {
     Box::pin(from_variables(&environment(), region)).await
 }
 
-/// Returns the master key of `hearth up`: that of the environment, else that of the data directory,
-/// which is generated at the first start.
+/// Returns the master key of `hearth up` as it is configured: in the environment, else in the data
+/// directory.
+pub(crate) fn text_of_up(data_dir: &Path) -> anyhow::Result<String> {
+    if let Some(text) = environment().remove(MASTER_KEY_VAR) {
+        return Ok(text);
+    }
+    let file = data_dir.join(FILE);
+    std::fs::read_to_string(&file).with_context(|| file.display().to_string())
+}
+
+/// Returns the master key of `hearth up`. If none is configured, it generates one.
 pub(crate) async fn load_or_create(data_dir: &Path, region: &str) -> anyhow::Result<MasterKey> {
-    let mut variables = environment();
+    let (variables, file) = (environment(), data_dir.join(FILE));
     if variables.contains_key(MASTER_KEY_VAR) {
         return from_env(region).await;
     }
-    let file = data_dir.join(FILE);
-    let text = match std::fs::read_to_string(&file) {
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            let text = MasterKey::generate(&NodeEnv::system().random).text().0;
-            write_atomic(&file, text.as_bytes(), 0o600).map(|()| text)
-        }
-        read => read,
-    };
     let named = || file.display().to_string();
-    variables.insert(MASTER_KEY_VAR.to_owned(), text.with_context(named)?);
-    let key = Box::pin(from_variables(&variables, region)).await;
+    if !file.try_exists().with_context(named)? {
+        let text = MasterKey::generate(&NodeEnv::system().random).text().0;
+        write_atomic(&file, text.as_bytes(), 0o600).with_context(named)?;
+    }
+    let text = text_of_up(data_dir)?;
+    let key = Box::pin(from_text(&text, &variables, region)).await;
     key.with_context(named)
 }
 
-/// Returns the master key in `variables`. The key service that they name decrypts encrypted keys.
+/// Returns the master key in `variables`.
 pub(crate) async fn from_variables(
     variables: &Variables,
     region: &str,
 ) -> anyhow::Result<MasterKey> {
     let text = variables.get(MASTER_KEY_VAR).with_context(|| {
         format!(
-            "{MASTER_KEY_VAR} is not set: all nodes but workers need the same key. For a new cluster, create one with `openssl rand -hex 32`"
+            "{MASTER_KEY_VAR} is not set: all controllers need the same key. For a new cluster, create one with `openssl rand -hex 32`"
         )
     })?;
-    let mut keys = Vec::new();
-    for key in text.split(',').map(str::trim) {
-        keys.push(match key.strip_prefix(ENCRYPTED_PREFIX) {
-            Some(encrypted) => {
-                let kms = Kms::new(&kms_endpoint(variables), region, &NodeEnv::system())?;
-                let decrypted = kms.decrypt(encrypted).await;
-                decrypted.context("decrypting the master key at HEARTH_KMS_URL")?
-            }
-            None => key.to_owned(),
-        });
-    }
-    Ok(keys.join(",").parse::<MasterKey>()?)
+    from_text(text, variables, region).await
+}
+
+/// Parses a configured key. If it is encrypted, the key service in `variables` decrypts it.
+async fn from_text(text: &str, variables: &Variables, region: &str) -> anyhow::Result<MasterKey> {
+    let Some(encrypted) = text.trim().strip_prefix(ENCRYPTED_PREFIX) else {
+        return Ok(text.parse::<MasterKey>()?);
+    };
+    let kms = Kms::new(&kms_endpoint(variables), region, &NodeEnv::system())?;
+    let decrypted = Box::pin(kms.decrypt(encrypted)).await;
+    let decrypted = decrypted.context("decrypting the master key at HEARTH_KMS_URL")?;
+    Ok(decrypted.parse::<MasterKey>()?)
 }
 
 fn kms_endpoint(variables: &Variables) -> EndpointOptions {
