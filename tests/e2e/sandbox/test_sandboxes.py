@@ -6,6 +6,7 @@ import contextlib
 import glob
 import os
 import pathlib
+import subprocess
 
 import pytest
 
@@ -163,6 +164,43 @@ def test_a_clusters_minimum_and_a_reserved_worker(tmp_path):
             until(lambda c=cluster, e=expected: has_own_kernel(c.client(), "f") == e, f"the sandbox with {flags}")
     finally:
         cluster.stop()
+
+
+# The attempts of tests/hostile/gvisor.py that succeed inside gVisor. The process keeps what it got.
+PRIVILEGES = """
+import os, socket
+with open("/proc/self/oom_score_adj", "w") as file:
+    file.write("-1000")
+os.setpriority(os.PRIO_PROCESS, 0, -5)
+devices = {os.open(path, os.O_RDWR) for path in ("/dev/fuse", "/dev/ptmx")}
+listener = socket.create_server(("127.0.0.1", 4567))
+listener.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, 1)
+listener.setsockopt(socket.IPPROTO_IP, socket.IP_TRANSPARENT, 1)
+def handler(event, context):
+    return os.getpriority(os.PRIO_PROCESS, 0)
+"""
+
+
+def test_what_succeeds_inside_gvisor_has_no_effect_on_the_host(cluster, client):
+    create(client, "privileges", {"app.py": PRIVILEGES}, Tags={"hearth:sandbox": "gvisor"}, MemorySize=512, Timeout=30)
+    assert invoke(client, "privileges", {})[1] == -5
+    worker = cluster.nodes("worker")[0]["pid"]
+    own_score = int(pathlib.Path(f"/proc/{worker}/oom_score_adj").read_text())
+    listeners = []
+    for pid in family(worker):
+        process = pathlib.Path(f"/proc/{pid}")
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            if not (process / "cmdline").read_bytes().startswith(b"runsc-sandbox"):
+                continue
+            for member in family(pid):
+                assert int(pathlib.Path(f"/proc/{member}/oom_score_adj").read_text()) >= own_score
+                for task in os.listdir(f"/proc/{member}/task"):
+                    assert os.getpriority(os.PRIO_PROCESS, int(task)) >= os.getpriority(os.PRIO_PROCESS, worker)
+            assert not {os.readlink(fd) for fd in (process / "fd").iterdir()} & {"/dev/fuse", "/dev/ptmx"}
+            command = ["nsenter", f"--net={process}/ns/net", "ss", "-Hlte", "--inet-sockopt", "sport = 4567"]
+            listeners.append(subprocess.run(command, capture_output=True, text=True).stdout)
+    listener = "".join(listeners)
+    assert ":4567" in listener and "fwmark" not in listener and "transparent" not in listener, listener
 
 
 def family(pid):
