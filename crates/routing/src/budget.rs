@@ -203,6 +203,11 @@ impl BudgetShare {
         self.charge_account(amount.saturating_sub(charged), false)
     }
 
+    /// Whether [`Self::assign`] has failed, so that this share is held beyond its account's limit.
+    pub fn is_rejected(&self) -> bool {
+        self.budget.account().is_some() && self.charged.load(Relaxed) < self.amount.load(Relaxed)
+    }
+
     /// Counts an amount for the budget's account, if it has one. The shared budget already counts the
     /// amount. Returns whether it was accepted.
     fn charge_account(&self, amount: usize, may_exceed: bool) -> bool {
@@ -279,6 +284,18 @@ mod tests {
         drop((early, response));
         assert_eq!(shares.counter(&account).load(Relaxed), 0);
         assert!(whole.take(1_700).is_some());
+    }
+
+    #[test]
+    fn a_share_knows_that_it_was_rejected() {
+        let whole = Budget::new(100);
+        let shares = AccountShares::new(&whole);
+        let account: AccountId = "111111111111".parse().unwrap();
+        let [fits, exceeds] =
+            [1, 98].map(|amount| shares.for_request(&whole).take(amount).unwrap());
+        assert!(!exceeds.is_rejected());
+        assert!(fits.assign(&account) && !exceeds.assign(&account));
+        assert!(!fits.is_rejected() && exceeds.is_rejected());
     }
 
     #[test]

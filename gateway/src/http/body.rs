@@ -222,8 +222,12 @@ pub(super) fn reserve_parsed(
     }
 }
 
-/// Reads and discards the rest, within limits. Returns whether the whole body was read.
-pub(super) async fn drain(body: &mut impl RequestBody) -> bool {
+/// Reads and discards the rest, within limits. Returns whether the whole body was read. A request
+/// over its account's share reads nothing, because it must release its `slot` at once.
+pub(super) async fn drain(body: &mut impl RequestBody, slot: &BudgetShare) -> bool {
+    if slot.is_rejected() {
+        return false;
+    }
     let draining = async {
         let mut left = DRAIN_MAX_BYTES;
         loop {

@@ -123,7 +123,8 @@ pub(super) async fn handle(
     let sent = match body::read(&mut body, limits, client.memory).await {
         Ok(sent) => sent,
         Err(error) => {
-            let is_read = error.has_unread_body(expects_continue) && body::drain(&mut body).await;
+            let is_read = error.has_unread_body(expects_continue)
+                && body::drain(&mut body, client.slot).await;
             let status = error.into_api_error(String::new()).status();
             return reject(status, "Request Too Long", !is_read);
         }

@@ -37,7 +37,7 @@ pub(super) struct Client<'a> {
 
 impl Client<'_> {
     /// Counts the request and its memory for an account, or rejects it if the account has used up
-    /// its share. The body of a rejected request must not be drained, because that holds the slot.
+    /// its share.
     pub(super) fn admit(self, app: &App, account: &AccountId) -> Result<(), ApiError> {
         self.connection.assign(account);
         self.memory.assign(account);
@@ -82,11 +82,12 @@ impl Rejection {
     pub(super) async fn respond(
         self,
         body: &mut Incoming,
+        slot: &BudgetShare,
         request_id: &str,
     ) -> (Response<ResponseBody>, bool) {
         let Self { error, drain } = self;
         log_rejection(&error);
-        let is_read = drain && body::drain(body).await;
+        let is_read = drain && body::drain(body, slot).await;
         (encode_error(&error, request_id).map(full), !is_read)
     }
 }

@@ -19,7 +19,7 @@ use http::header::{
     HeaderName, HeaderValue, TRANSFER_ENCODING,
 };
 use http::request::Parts;
-use http::{Method, Request, Response, StatusCode};
+use http::{Method, Request, Response};
 use http_body_util::Either;
 use hyper::body::{Body as _, Frame, Incoming};
 
@@ -248,9 +248,7 @@ async fn forward_s3_request(
     ))
     .await
     {
-        // A request over its account's share must give up its slot at once.
-        let is_shed = response.status() == StatusCode::SERVICE_UNAVAILABLE;
-        if is_shed || !body::drain(&mut body).await {
+        if !body::drain(&mut body, client.slot).await {
             response
                 .headers_mut()
                 .insert(CONNECTION, HeaderValue::from_static("close"));
@@ -261,7 +259,7 @@ async fn forward_s3_request(
     let (streamed, authorized) = match prepared {
         Ok(prepared) => prepared,
         Err(error) => {
-            let is_read = !expects_continue && body::drain(&mut body).await;
+            let is_read = !expects_continue && body::drain(&mut body, client.slot).await;
             return Err(reject(error, !is_read));
         }
     };

@@ -39,7 +39,7 @@ pub(super) async fn handle(
 ) -> HandledResponse {
     let (done, must_close) = match respond(app, client, parts, body, request_id).await {
         Ok(()) => (Ok(()), false),
-        Err(error) => (Err(error), !body::drain(body).await),
+        Err(error) => (Err(error), !body::drain(body, client.slot).await),
     };
     let (status, text) = match done {
         Ok(()) => (StatusCode::OK, String::new()),

@@ -45,7 +45,7 @@ pub(super) async fn read(
         Ok(accepted) => accepted,
         Err(error) => {
             debug!(message = error.message(), "a request was rejected");
-            let is_read = !expects_continue(parts) && body::drain(body).await;
+            let is_read = !expects_continue(parts) && body::drain(body, client.slot).await;
             return Err(SignedRequestRejection {
                 error,
                 must_close: !is_read,
@@ -139,7 +139,8 @@ pub(super) async fn read_body(
     match body::read(body, limits, client.memory).await {
         Ok(sent) => Ok(sent),
         Err(error) => {
-            let is_read = error.has_unread_body(expects_continue(parts)) && body::drain(body).await;
+            let is_read = error.has_unread_body(expects_continue(parts))
+                && body::drain(body, client.slot).await;
             Err(SignedRequestRejection {
                 error: error.into_api_error(limit.message()),
                 must_close: !is_read,

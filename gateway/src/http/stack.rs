@@ -21,7 +21,7 @@ use tower::{Service, ServiceBuilder, ServiceExt as _};
 use tracing::field::Empty;
 use tracing::{Instrument as _, Span, debug_span, info_span};
 
-use super::audit::{AuditLine, is_unaudited};
+use super::audit::{AuditLine, AuditRecord, is_unaudited};
 use super::connections::ConnectionSlot;
 use super::console::{self, sign_in};
 use super::exchanges::Exchange;
@@ -304,8 +304,8 @@ async fn dispatch(request: Box<RoutedRequest>) -> Result<HandledResponse, Infall
                 rejection.respond(!body.is_end_stream())
             }
             Destination::UnknownService(service) => {
-                audit.service = "other";
-                Box::pin(reject_unknown_service(app, &service, &parts, &mut body, id)).await
+                let reject = reject_service(app, &service, client, &parts, &mut body, id, audit);
+                Box::pin(reject).await
             }
         }
     }
@@ -345,13 +345,16 @@ fn is_invocation(uri: &Uri) -> bool {
 }
 
 /// Rejects a request to a service that Hearth does not have, in that service's protocol.
-async fn reject_unknown_service(
+async fn reject_service(
     app: &App,
     service: &UnmodeledService,
+    client: Client<'_>,
     parts: &Parts,
     body: &mut Incoming,
     request_id: &str,
+    audit: &mut AuditRecord,
 ) -> HandledResponse {
+    audit.service = "other";
     let mut services = app.auth.services().to_vec();
     let proxied = [
         ("dynamodb", hearth_aws_client::Service::DynamoDb),
@@ -364,7 +367,7 @@ async fn reject_unknown_service(
     services.extend(proxied.map(|(name, _)| name));
     services.sort_unstable();
     let response = service.rejection(&services, request_id);
-    let is_read = !parts.headers.contains_key(EXPECT) && body::drain(body).await;
+    let is_read = !parts.headers.contains_key(EXPECT) && body::drain(body, client.slot).await;
     HandledResponse {
         response: response.map(full),
         must_close: !is_read,

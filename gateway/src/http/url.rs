@@ -93,7 +93,7 @@ pub(super) async fn handle(
     let (response, must_close) = match url {
         None => {
             let is_sent = !parts.headers.contains_key(EXPECT);
-            let is_read = is_sent && body::drain(&mut body).await;
+            let is_read = is_sent && body::drain(&mut body, client.slot).await;
             (unknown_url_response(is_complete, request_id), !is_read)
         }
         Some(url) => {
@@ -131,11 +131,18 @@ impl UrlRequest<'_> {
         let (cors, request) = (self.url.config.cors(), &self.parts.headers);
         let headers = cors.and_then(|cors| cors::preflight(cors, &self.parts.method, request));
         if let Some(headers) = headers {
-            return (preflight(headers), !body::drain(body).await);
+            return (
+                preflight(headers),
+                !body::drain(body, self.client.slot).await,
+            );
         }
         let (mut response, must_close) = match self.invoked(body).await {
             Ok(response) => (response, false),
-            Err(rejection) => rejection.respond(body, self.request_id).await,
+            Err(rejection) => {
+                rejection
+                    .respond(body, self.client.slot, self.request_id)
+                    .await
+            }
         };
         if let Some(cors) = cors {
             cors::apply(cors, request, response.headers_mut());
@@ -166,10 +173,7 @@ impl UrlRequest<'_> {
         let admitted = self
             .client
             .admit(self.app, signed_by.unwrap_or(&self.url.function.account));
-        admitted.map_err(|error| Rejection {
-            error,
-            drain: false,
-        })?;
+        admitted.map_err(unread)?;
         let limits = BodyLimits {
             max_bytes: SYNC_REQUEST_MAX_BYTES,
             idle: self.app.options.body_idle_timeout.0,
