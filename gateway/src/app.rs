@@ -1,6 +1,7 @@
 //! The components of a gateway that handlers share. They are created once at startup, and none of
 //! them is durable.
 
+use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
 use hearth_aws_protocol::ApiError;
@@ -127,6 +128,15 @@ impl AdmissionControl {
     /// Returns the budget for the slot of a request whose account is not known yet.
     pub(crate) fn unassigned_requests(&self) -> Arc<Budget> {
         self.request_shares.for_request(&self.requests)
+    }
+
+    /// Returns a request's budget in `parent`, a part of the memory for unauthenticated clients. It
+    /// counts for the client's address.
+    pub(crate) fn anonymous_memory(&self, parent: &Arc<Budget>, ip: IpAddr) -> Arc<Budget> {
+        let budget = self.unauthenticated_shares.for_request(parent);
+        // An address over its share fails at its first reservation.
+        budget.assign_address(ip);
+        budget
     }
 
     /// Returns the budget for the slots of an account's requests.

@@ -2,6 +2,8 @@
 //! reservation succeeds or fails at once and never waits, so one atomic counter is enough and the
 //! hot path takes no lock.
 
+use std::hash::Hash;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
@@ -13,8 +15,18 @@ use crate::sharded::ShardedMap;
 /// An account may use this many times as much of a shared budget as remains free. So one account
 /// can use 94% of it, and it gets nothing more while other accounts use the rest.
 const ACCOUNT_FACTOR: usize = 16;
-/// The number of accounts from which the counters of idle accounts are removed.
-const ACCOUNTS_MAX: usize = 10_000;
+/// The same factor for the requests of an address that have no account yet: four fifths at most.
+const ADDRESS_FACTOR: usize = 4;
+/// The number of accounts or addresses from which the counters of idle ones are removed.
+const COUNTERS_MAX: usize = 10_000;
+
+/// Returns the address that a client's use counts for. One IPv6 client usually has a whole /64.
+pub fn client_address(ip: IpAddr) -> IpAddr {
+    match ip.to_canonical() {
+        IpAddr::V6(ip) => IpAddr::V6(Ipv6Addr::from_bits(ip.to_bits() & (u128::MAX << 64))),
+        ip @ IpAddr::V4(_) => ip,
+    }
+}
 
 /// A budget: a limit and the amount in use.
 #[derive(Debug)]
@@ -34,7 +46,50 @@ enum Limit {
         parent: Arc<Budget>,
         shares: Arc<AccountShares>,
         account: OnceLock<Arc<AtomicUsize>>,
+        address: OnceLock<AddressCharge>,
     },
+}
+
+/// The amount that a request without an account counts for its client's address.
+#[derive(Debug)]
+struct AddressCharge {
+    counter: Arc<AtomicUsize>,
+    amount: AtomicUsize,
+}
+
+impl AddressCharge {
+    /// Adds an amount that `whole` already counts. Returns whether the address is within its share.
+    fn add(&self, amount: usize, whole: &Budget) -> bool {
+        let before = self.counter.fetch_add(amount, Relaxed);
+        self.amount.fetch_add(amount, Relaxed);
+        before.saturating_add(amount) / ADDRESS_FACTOR <= whole.available()
+    }
+
+    /// Releases up to `amount`.
+    fn release(&self, amount: usize) {
+        let less = |held: usize| Some(held.saturating_sub(amount));
+        let (Ok(held) | Err(held)) = self.amount.fetch_update(Relaxed, Relaxed, less);
+        self.counter.fetch_sub(held.min(amount), Relaxed);
+    }
+}
+
+impl Drop for AddressCharge {
+    fn drop(&mut self) {
+        self.release(usize::MAX);
+    }
+}
+
+/// Returns the counter of an account or an address. Only its first request takes a lock.
+fn counter<K: Clone + Eq + Hash>(
+    counters: &ShardedMap<K, Arc<AtomicUsize>>,
+    key: &K,
+) -> Arc<AtomicUsize> {
+    counters.get(key).unwrap_or_else(|| {
+        if counters.len() >= COUNTERS_MAX {
+            counters.retain(|_, used| used.load(Relaxed) > 0);
+        }
+        counters.get_or_insert_with(key, Arc::default)
+    })
 }
 
 /// The amounts that accounts use of a shared budget. No account can exhaust the budget.
@@ -42,6 +97,8 @@ enum Limit {
 pub struct AccountShares {
     whole: Arc<Budget>,
     used: ShardedMap<AccountId, Arc<AtomicUsize>>,
+    /// The amounts of requests whose account is not known yet.
+    by_address: ShardedMap<IpAddr, Arc<AtomicUsize>>,
 }
 
 impl AccountShares {
@@ -50,6 +107,7 @@ impl AccountShares {
         Arc::new(Self {
             whole: Arc::clone(whole),
             used: ShardedMap::default(),
+            by_address: ShardedMap::default(),
         })
     }
 
@@ -61,18 +119,9 @@ impl AccountShares {
                 parent: Arc::clone(parent),
                 shares: Arc::clone(self),
                 account: OnceLock::new(),
+                address: OnceLock::new(),
             },
             used: AtomicUsize::new(0),
-        })
-    }
-
-    /// Returns an account's counter. Only an account's first request takes a lock.
-    fn counter(&self, account: &AccountId) -> Arc<AtomicUsize> {
-        self.used.get(account).unwrap_or_else(|| {
-            if self.used.len() >= ACCOUNTS_MAX {
-                self.used.retain(|_, used| used.load(Relaxed) > 0);
-            }
-            self.used.get_or_insert_with(account, Arc::default)
         })
     }
 }
@@ -99,10 +148,36 @@ impl Budget {
     /// effect, and none on other budgets.
     pub fn assign(&self, owner: &AccountId) {
         if let Limit::Request {
-            shares, account, ..
+            shares,
+            account,
+            address,
+            ..
         } = &self.limit
         {
-            account.get_or_init(|| shares.counter(owner));
+            account.get_or_init(|| counter(&shares.used, owner));
+            if let Some(address) = address.get() {
+                address.release(usize::MAX);
+            }
+        }
+    }
+
+    /// Counts all reservations of a request's budget for its client's address, until it has an
+    /// account. Returns `false` if that exceeds the address's share. Later calls have no effect.
+    pub fn assign_address(&self, ip: IpAddr) -> bool {
+        match &self.limit {
+            Limit::Request {
+                shares,
+                account,
+                address,
+                ..
+            } if account.get().is_none() && address.get().is_none() => {
+                let address = address.get_or_init(|| AddressCharge {
+                    counter: counter(&shares.by_address, &client_address(ip)),
+                    amount: AtomicUsize::new(0),
+                });
+                address.add(self.used.load(Relaxed), &shares.whole)
+            }
+            Limit::Request { .. } | Limit::Fixed(_) | Limit::Fair(_) => true,
         }
     }
 
@@ -124,7 +199,16 @@ impl Budget {
         match &self.limit {
             Limit::Fixed(limit) => used <= *limit,
             Limit::Fair(whole) => whole.add(amount) && used <= whole.available(),
-            Limit::Request { parent, .. } => parent.add(amount),
+            Limit::Request {
+                parent,
+                shares,
+                account,
+                address,
+            } => {
+                let is_available = parent.add(amount);
+                let address = address.get().filter(|_| account.get().is_none());
+                address.is_none_or(|address| address.add(amount, &shares.whole)) && is_available
+            }
         }
     }
 
@@ -132,7 +216,15 @@ impl Budget {
         self.used.fetch_sub(amount, Relaxed);
         match &self.limit {
             Limit::Fixed(_) => {}
-            Limit::Fair(parent) | Limit::Request { parent, .. } => parent.remove(amount),
+            Limit::Fair(parent) => parent.remove(amount),
+            Limit::Request {
+                parent, address, ..
+            } => {
+                parent.remove(amount);
+                if let Some(address) = address.get() {
+                    address.release(amount);
+                }
+            }
         }
     }
 
@@ -184,6 +276,11 @@ pub struct BudgetShare {
 }
 
 impl BudgetShare {
+    /// Returns the budget of this share.
+    pub fn budget(&self) -> &Arc<Budget> {
+        &self.budget
+    }
+
     /// Reserves more of the budget. Returns `false` and reserves nothing if that much is not
     /// available.
     pub fn grow(&self, amount: usize) -> bool {
@@ -280,9 +377,9 @@ mod tests {
         assert!(early.grow(5));
         let response = first.hold(1_580);
         assert!(second.take(20).is_none() && whole.part().take(20).is_some());
-        assert_eq!(shares.counter(&account).load(Relaxed), 1_585);
+        assert_eq!(counter(&shares.used, &account).load(Relaxed), 1_585);
         drop((early, response));
-        assert_eq!(shares.counter(&account).load(Relaxed), 0);
+        assert_eq!(counter(&shares.used, &account).load(Relaxed), 0);
         assert!(whole.take(1_700).is_some());
     }
 
@@ -296,6 +393,28 @@ mod tests {
         assert!(!exceeds.is_rejected());
         assert!(fits.assign(&account) && !exceeds.assign(&account));
         assert!(!fits.is_rejected() && exceeds.is_rejected());
+    }
+
+    #[test]
+    fn requests_count_for_their_address_until_they_have_an_account() {
+        let whole = Budget::new(1_000);
+        let shares = AccountShares::new(&whole);
+        let admit = |ip: &str| {
+            let slot = shares.for_request(&whole).take(1)?;
+            let fits = slot.budget().assign_address(ip.parse().unwrap());
+            fits.then_some(slot)
+        };
+        let fill = |ip: &str| (0..2_000).map_while(|_| admit(ip)).collect::<Vec<_>>();
+        let red = fill("2001:db8::1");
+        assert_eq!(red.len(), 800);
+        assert!(admit("2001:db8::2").is_none() && !red[0].grow(1));
+        assert!(admit("2001:db8:1::1").is_some());
+        let account: AccountId = "111111111111".parse().unwrap();
+        assert!(red[0].assign(&account) && red[0].grow(1));
+        assert!(red[1..10].iter().all(|slot| slot.assign(&account)));
+        assert!(admit("2001:db8::2").is_some());
+        drop(red);
+        assert_eq!(fill("2001:db8::1").len(), 800);
     }
 
     #[test]

@@ -33,7 +33,7 @@ mod throttles;
 mod write_scheduler;
 
 pub use blobs::BlobClient;
-pub use budget::{AccountShares, Budget, BudgetShare};
+pub use budget::{AccountShares, Budget, BudgetShare, client_address};
 pub use catalog::{
     Catalog, FunctionKey, FunctionLookup, FunctionRecord, FunctionUrlEntry, VersionEntry, not_found,
 };

@@ -4,10 +4,11 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hearth_core::ids::{AccountId, MonotonicMs};
+use hearth_routing::client_address;
 use prometheus_client::metrics::counter::Counter;
 use tokio_util::sync::CancellationToken;
 
@@ -32,13 +33,8 @@ struct Holder {
 
 impl Holder {
     fn anonymous(ip: IpAddr) -> Self {
-        let address = match ip.to_canonical() {
-            // One IPv6 client usually has a whole /64.
-            IpAddr::V6(ip) => IpAddr::V6(Ipv6Addr::from_bits(ip.to_bits() & (u128::MAX << 64))),
-            ip @ IpAddr::V4(_) => ip,
-        };
         Self {
-            address: Some(address),
+            address: Some(client_address(ip)),
             account: None,
         }
     }

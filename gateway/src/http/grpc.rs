@@ -36,7 +36,8 @@ pub(super) async fn serve(request: ClientRequest) -> Response<OutgoingBody> {
     let memory = if is_public {
         // Health and reflection calls are not counted as in flight. A health watch never ends, so a
         // draining gateway would otherwise never finish.
-        Arc::clone(exchange.unauthenticated())
+        app.admission
+            .anonymous_memory(exchange.unauthenticated(), source.ip)
     } else {
         exchange.count(&app.admission.metrics.in_flight);
         app.admission

@@ -263,11 +263,6 @@ async fn forward_s3_request(
             return Err(reject(error, !is_read));
         }
     };
-    if let Some((cx, _)) = &authorized {
-        client
-            .admit(app, cx.account())
-            .map_err(|error| reject(error, true))?;
-    }
     let chunks = match streamed {
         StreamedBody::Plain(declared) => {
             declare_digest(&mut parts, &declared);
@@ -314,13 +309,14 @@ async fn prepare(
         return Ok((StreamedBody::Plain(UNSIGNED_PAYLOAD.to_owned()), None));
     }
     if public::is_unsigned(parts) {
-        let client = AnonymousClient {
+        let visitor = AnonymousClient {
             source: client.source,
             head: parts,
             bucket: &address.bucket,
         };
-        let cx = client.context(app, request).await?;
+        let cx = visitor.context(app, request).await?;
         let address = buckets::authorize(app, &cx, address, parts).await?;
+        client.admit(app, cx.account())?;
         return Ok((
             StreamedBody::Plain(UNSIGNED_PAYLOAD.to_owned()),
             Some((cx, address)),
@@ -336,6 +332,7 @@ async fn prepare(
     audit.set_caller(&caller);
     app.record_use(&caller, &access_key_id, "s3");
     client.connection.assign_verified(&caller.account);
+    client.admit(app, &caller.account)?;
     app.pace(&caller.account, 0).await?;
     let mut cx = platform::context(app, &caller, request);
     audit.observe(app, &mut cx, parts);

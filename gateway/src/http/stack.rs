@@ -2,7 +2,10 @@
 //! the layers in the order in which a request passes through them.
 
 use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 
 use futures::FutureExt as _;
 use hearth_aws_protocol::other_service::UnmodeledService;
@@ -149,7 +152,7 @@ fn route(request: ClientRequest) -> PendingRequest {
             unauthenticated()
         }
         Destination::Console(_) | Destination::SignIn(_) | Destination::Rejection(_) => {
-            unauthenticated()
+            admission.anonymous_memory(exchange.unauthenticated(), source.ip)
         }
         Destination::CodeDownload => admission
             .code_memory_shares
@@ -172,6 +175,9 @@ fn route(request: ClientRequest) -> PendingRequest {
 
 /// Applies the limits on requests in flight and on their memory, before a body is read. The response
 /// keeps its memory and counts as in flight until it is written.
+///
+/// A request that has to wait before its account is known counts for its client's address. Most
+/// signed requests never do, so a flood from the same address does not affect them.
 async fn admit(
     pending: PendingRequest,
     next: impl Next<Box<RoutedRequest>, HandledResponse>,
@@ -180,16 +186,28 @@ async fn admit(
         request,
         mut exchange,
     } = pending;
-    let admission = &request.connection.app.admission;
-    exchange.count(&admission.metrics.in_flight);
-    let memory = Arc::clone(&request.memory);
-    let (true, Some(share)) = (request.slot.grow(1), memory.take(REQUEST_BYTES)) else {
-        admission.metrics.shed.inc();
-        let rejection = encode_error(&too_busy(), &request.id);
-        return rejection.map(|body| OutgoingBody::new(full(body), exchange, None, &memory));
-    };
-    let response = next.run(request).await.response;
-    response.map(|body| OutgoingBody::new(body, exchange, Some(share), &memory))
+    let (connection, id) = (Arc::clone(&request.connection), request.id.clone());
+    let metrics = &connection.app.admission.metrics;
+    exchange.count(&metrics.in_flight);
+    let (memory, slots) = (
+        Arc::clone(&request.memory),
+        Arc::clone(request.slot.budget()),
+    );
+    if let (true, Some(share)) = (request.slot.grow(1), memory.take(REQUEST_BYTES)) {
+        let ip = request.source.ip;
+        let may_wait = || slots.assign_address(ip) && memory.assign_address(ip);
+        let mut running = pin!(next.run(request));
+        let handled = poll_fn(|cx| match running.as_mut().poll(cx) {
+            Poll::Pending if !may_wait() => Poll::Ready(None),
+            polled => polled.map(Some),
+        });
+        if let Some(HandledResponse { response, .. }) = handled.await {
+            return response.map(|body| OutgoingBody::new(body, exchange, Some(share), &memory));
+        }
+    }
+    metrics.shed.inc();
+    let rejection = encode_error(&too_busy(), &id);
+    rejection.map(|body| OutgoingBody::new(full(body), exchange, None, &memory))
 }
 
 /// Closes an HTTP/1 connection after the response, if a part of the body is unread or the gateway
@@ -413,11 +431,8 @@ where
     type Error = Infallible;
     type Future = futures::future::NeverError<Fut>;
 
-    fn poll_ready(
-        &mut self,
-        _: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<Result<(), Infallible>> {
-        std::task::Poll::Ready(Ok(()))
+    fn poll_ready(&mut self, _: &mut std::task::Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: Req) -> Self::Future {

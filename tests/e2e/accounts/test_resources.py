@@ -118,6 +118,14 @@ def unfinished_form(red):
     return lambda: send(form["url"], head("POST", form["url"], headers) + body)
 
 
+def unfinished_anonymous(path, content_type):
+    def prepare(red):
+        url = red.info["endpoint"] + path
+        return lambda: send(url, head("POST", url, {"Content-Type": content_type, "Content-Length": 1000}) + b"-")
+
+    return prepare
+
+
 def websocket(red):
     apis = red.client("apigatewayv2")
     api = apis.create_api(Name="chat", ProtocolType="WEBSOCKET", RouteSelectionExpression="$request.body.action")
@@ -146,6 +154,8 @@ RESOURCES = {
     "websockets": (websocket, CONNECTIONS + 4, EVICTED),
     "requests": (unfinished_invocation, REQUESTS + 2, SHED),
     "form-uploads": (unfinished_form, REQUESTS + 2, SHED),
+    "form-fields": (unfinished_anonymous("/of-red", "multipart/form-data; boundary=b"), REQUESTS + 2, SHED),
+    "unsigned-forms": (unfinished_anonymous("/", "application/x-www-form-urlencoded"), REQUESTS + 2, SHED),
 }
 
 

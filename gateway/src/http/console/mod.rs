@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use hearth_node::slots::Slots;
 use http::header::{
     AUTHORIZATION, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY,
     X_CONTENT_TYPE_OPTIONS,
@@ -17,7 +18,6 @@ use http::header::{
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use serde_json::{Value, json};
-use tokio::sync::Semaphore;
 
 use self::assets::{Assets, INDEX};
 use self::options::ConsoleOptions;
@@ -46,7 +46,8 @@ pub(crate) struct Console {
     api_addr: SocketAddr,
     assets: Assets,
     page_policy: HeaderValue,
-    sign_ins: Semaphore,
+    /// Clients' addresses take the place of accounts here.
+    sign_ins: Slots,
 }
 
 impl Console {
@@ -72,7 +73,7 @@ impl Console {
             api_addr,
             assets: Assets::load(archive.as_deref())?,
             page_policy: policy.try_into().map_err(std::io::Error::other)?,
-            sign_ins: Semaphore::new(SIGN_INS_MAX),
+            sign_ins: Slots::new(SIGN_INS_MAX),
         })
     }
 

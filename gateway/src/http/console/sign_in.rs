@@ -2,6 +2,7 @@
 //! session of the same caller. This is not a service's operation, because it needs the caller's
 //! session token, which handlers do not see.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use hearth_api::sign_in;
@@ -10,6 +11,7 @@ use hearth_core::limits::SESSION_MAX_S;
 use hearth_kit::{BodyLimit, Caller, Identity, RequestInfo};
 use hearth_lambda::codes;
 use hearth_node::credentials::{Session, SessionOwner, TemporaryCredentials};
+use hearth_routing::client_address;
 use http::request::Parts;
 use hyper::body::Incoming;
 use serde::{Deserialize, Serialize};
@@ -88,7 +90,8 @@ pub(in crate::http) async fn handle(
             }
             SignInStep::Redeem => {
                 let read = signed::read_body(app, client, parts, body, BODY_LIMIT);
-                let (mut caller, credentials) = redeem(app, &read.await.map_err(reject)?).await?;
+                let sent = read.await.map_err(reject)?;
+                let (mut caller, credentials) = redeem(app, client.source.ip, &sent).await?;
                 caller.source = Some(client.source);
                 let access_key_id = credentials.access_key_id.clone();
                 record(&Signer {
@@ -170,14 +173,19 @@ fn issue_session(app: &App, signer: &Signer, parts: &Parts) -> Option<TemporaryC
     )
 }
 
-async fn redeem(app: &Arc<App>, body: &[u8]) -> Result<(Caller, SessionCredentials), ApiError> {
+async fn redeem(
+    app: &Arc<App>,
+    ip: IpAddr,
+    body: &[u8],
+) -> Result<(Caller, SessionCredentials), ApiError> {
     let invalid = || {
         let text = "This link has expired or was already used. `hearth console` prints a new one.";
         ApiError::access_denied(text)
     };
     let request: RedeemRequest = serde_json::from_slice(body).map_err(|_| invalid())?;
     services::check_started(app)?;
-    let permit = console(app)?.sign_ins.acquire();
+    let address = client_address(ip).to_string();
+    let permit = console(app)?.sign_ins.acquire(&address);
     let permit = tokio::time::timeout(app.options.control_timeout.0, permit).await;
     let _permit = permit.map_err(|_| hearth_lambda::errors::too_busy())?;
     let anonymous = Caller::anonymous(app.auth.root().clone());

@@ -73,8 +73,9 @@ impl FormRequest<'_> {
         audit: &mut AuditRecord,
     ) -> Result<Response<Body>, ApiError> {
         let app = self.app;
-        let unauthenticated = app.admission.unauthenticated.empty_share();
-        let field_memory = &Mutex::new(Some(unauthenticated));
+        let (admission, ip) = (&app.admission, self.client.source.ip);
+        let memory = admission.anonymous_memory(&admission.unauthenticated, ip);
+        let field_memory = &Mutex::new(Some(memory.empty_share()));
         let allowance = &AtomicUsize::new(FIELDS_MAX_BYTES);
         let frames = frames(body, allowance, app.options.body_idle_timeout.0).map(|frame| {
             let (frame, share) = (
