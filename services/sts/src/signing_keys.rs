@@ -12,6 +12,7 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::ids::AccountId;
 use hearth_iam::{OidcProvider, TrustedThumbprints};
 use hearth_kit::Context;
+use hearth_node::slots::Slots;
 use http::Request;
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use serde::Deserialize as _;
@@ -37,8 +38,6 @@ const DOCUMENT_MAX_BYTES: usize = 256 << 10;
 /// The maximum number of requests that wait for one provider, and for all of them.
 const WAITING_PER_PROVIDER_MAX: usize = 64;
 const WAITING_MAX: usize = 256;
-/// The requests that may wait for a provider even if other accounts' providers use up the total.
-const WAITING_RESERVED: usize = 4;
 
 /// The account, URL and thumbprints of a provider. An account's thumbprints decide which server is
 /// believed, so accounts share no keys.
@@ -48,14 +47,14 @@ type CacheKey = (AccountId, String, Vec<String>);
 #[derive(Debug)]
 pub(crate) struct SigningKeyCache {
     providers: Mutex<BTreeMap<CacheKey, Arc<ProviderKeys>>>,
-    waiting: Semaphore,
+    waiting: Slots,
 }
 
 impl Default for SigningKeyCache {
     fn default() -> Self {
         Self {
             providers: Mutex::default(),
-            waiting: Semaphore::new(WAITING_MAX),
+            waiting: Slots::new(WAITING_MAX),
         }
     }
 }
@@ -131,10 +130,10 @@ impl SigningKeyCache {
             return Ok(keys);
         }
         let stale = state.matching(id, arrived_ms, STALE_MS);
-        let permits = (entry.waiting.try_acquire(), self.waiting.try_acquire());
+        let of_provider = entry.waiting.try_acquire();
+        let of_account = self.waiting.try_acquire(cx.account().as_str());
         let is_busy = stale.is_some() && entry.fetching.try_lock().is_err();
-        let waiting = WAITING_PER_PROVIDER_MAX - entry.waiting.available_permits();
-        if is_busy || permits.0.is_err() || (permits.1.is_err() && waiting > WAITING_RESERVED) {
+        if is_busy || of_provider.is_err() || of_account.is_none() {
             return stale.ok_or_else(|| unreachable("too many requests are waiting for it"));
         }
         let state = entry.refresh(cx, provider, arrived_ms).await;
@@ -260,6 +259,14 @@ mod tests {
             created: UnixMs(0),
         };
         let cache = SigningKeyCache::default();
+        let take_all = |account: &str| {
+            std::iter::from_fn(|| cache.waiting.try_acquire(account)).collect::<Vec<_>>()
+        };
+        let own = take_all(cx.account().as_str());
+        assert!(cache.keys(&cx, &provider, Some("1")).await.is_err());
+        drop(own);
+        // Another account's waiting requests do not affect the steps below.
+        let _other = take_all("222222222222");
         for (pause_ms, served, id, found) in [
             (0, 1, "1", Some(1)),
             (2_000, 2, "1", Some(1)),
