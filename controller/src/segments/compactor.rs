@@ -219,7 +219,7 @@ impl Compactor {
                     merged.add_encoded(&content, |_| true, retains)?;
                     Ok(merged)
                 };
-                store.decode(add).await
+                store.decode(account, add).await
             };
             match self.if_readable(info, adding.await)? {
                 Some(added) => merged = added,
@@ -229,7 +229,7 @@ impl Compactor {
         let added = if merged.is_empty() {
             None
         } else {
-            let content = store.decode(move || Ok(merged.encode())).await?;
+            let content = store.decode(account, move || Ok(merged.encode())).await?;
             Some(store.put(kind, content).await?)
         };
         let change = SegmentChange {
@@ -248,7 +248,7 @@ impl Compactor {
             if rewrites == REWRITES_MAX || !retention.may_apply_to(&info) {
                 continue;
             }
-            let Some(index) = self.if_readable(&info, store.index(&info).await)? else {
+            let Some(index) = self.if_readable(&info, store.index(account, &info).await)? else {
                 continue;
             };
             let is_retained = |entry: &IndexEntry| {
@@ -297,7 +297,7 @@ impl Compactor {
     async fn largest_group(&mut self, account: &AccountId) -> Result<Option<String>, Status> {
         let (store, mut sizes) = (Arc::clone(&self.store), BTreeMap::<String, u64>::new());
         for info in store.list(account, SegmentKind::Logs) {
-            let index = self.if_readable(&info, store.index(&info).await)?;
+            let index = self.if_readable(&info, store.index(account, &info).await)?;
             for entry in index.iter().flat_map(|index| &index.entries) {
                 *sizes.entry(entry.key.clone()).or_default() += entry.bytes;
             }
@@ -332,7 +332,8 @@ impl Compactor {
             }
             let mut is_mixed = false;
             if protects_any {
-                let Some(index) = self.if_readable(&info, store.index(&info).await)? else {
+                let Some(index) = self.if_readable(&info, store.index(account, &info).await)?
+                else {
                     continue;
                 };
                 let is_protected = |entry: &IndexEntry| retention.protects(&entry.key);

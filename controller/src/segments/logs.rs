@@ -35,7 +35,7 @@ impl SegmentStore {
         let groups = self.log_groups(account, group.unwrap_or_default());
         let now_ms = self.clock.unix_ms();
         for info in self.list(account, SegmentKind::Logs) {
-            let index = match self.index(&info).await {
+            let index = match self.index(account, &info).await {
                 // One damaged segment must not hide the others.
                 Err(status) if status.code() == Code::DataLoss => continue,
                 index => index?,
@@ -119,6 +119,7 @@ fn selects(request: &pb::ReadLogEventsRequest, stream: &str) -> bool {
 /// when no unread segment can have an earlier one.
 struct EventReader {
     store: Arc<SegmentStore>,
+    account: AccountId,
     request: Arc<pb::ReadLogEventsRequest>,
     /// The positions that are still wanted. The range shrinks when the buffer is full.
     bounds: Range<EventPosition>,
@@ -150,6 +151,7 @@ pub(super) fn read(
     }
     let reader = EventReader {
         store,
+        account: account.clone(),
         bounds,
         unread,
         buffer: BTreeMap::new(),
@@ -230,7 +232,10 @@ impl EventReader {
     async fn load(&mut self, info: &SegmentInfo) -> Result<(), Status> {
         let (request, bounds) = (Arc::clone(&self.request), self.bounds.clone());
         let is_search = !request.any_of.is_empty();
-        let index = self.store.read_index(info, is_search).await?;
+        let index = self
+            .store
+            .read_index(&self.account, info, is_search)
+            .await?;
         let search = TextSearch::new(&request.any_of);
         let has_events = index.entries_of(&request.group).any(|entry| {
             selects(&request, &entry.label)
@@ -254,7 +259,7 @@ impl EventReader {
             let records = found.records().map(|(_, record)| record.clone());
             Ok(records.collect::<Vec<_>>())
         };
-        let records = self.store.decode(decode).await?;
+        let records = self.store.decode(&self.account, decode).await?;
         records.into_iter().for_each(|record| self.add(record));
         Ok(())
     }

@@ -29,8 +29,8 @@ use hearth_core::store::{
 use hearth_logstore::segment::{self, FULL_BYTES, SegmentIndex, SegmentKind};
 use hearth_node::blocking;
 use hearth_node::clock::SharedClock;
+use hearth_node::slots::Slots;
 use serde::de::DeserializeOwned;
-use tokio::sync::Semaphore;
 use tonic::Status;
 
 use crate::blobs::{BlobError, BlobStore, Digest};
@@ -67,7 +67,7 @@ pub(crate) struct SegmentStore {
     indexes: Mutex<IndexCache>,
     /// The indexes for searches. They are much larger, and must not evict those that each sweep reads.
     indexes_with_ids: Mutex<IndexCache>,
-    decoders: Semaphore,
+    decoders: Slots,
     /// The accounts whose logs had no space left at the last sweep.
     full_accounts: Mutex<BTreeSet<AccountId>>,
 }
@@ -179,7 +179,7 @@ impl SegmentStore {
             options,
             indexes: Mutex::default(),
             indexes_with_ids: Mutex::default(),
-            decoders: Semaphore::new(DECODERS),
+            decoders: Slots::new(DECODERS),
             full_accounts: Mutex::default(),
         }
     }
@@ -226,10 +226,16 @@ impl SegmentStore {
     /// Runs the decoding or encoding of a segment on a blocking thread.
     async fn decode<T: Send + 'static>(
         &self,
+        account: &AccountId,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> Result<T, Status> {
-        let _permit = self.decoders.acquire().await;
-        let done = blocking::run(work).await.map_err(unavailable)?;
+        let slot = self.decoders.acquire(account.as_str()).await;
+        let done = blocking::run(move || {
+            // The work continues if its query is cancelled, so it owns the slot.
+            let _slot = slot;
+            work()
+        });
+        let done = done.await.map_err(unavailable)?;
         done.map_err(|error| Status::data_loss(error.to_string()))
     }
 
@@ -241,13 +247,18 @@ impl SegmentStore {
         .await
     }
 
-    async fn index(&self, info: &SegmentInfo) -> Result<Arc<SegmentIndex>, Status> {
-        self.read_index(info, false).await
+    async fn index(
+        &self,
+        account: &AccountId,
+        info: &SegmentInfo,
+    ) -> Result<Arc<SegmentIndex>, Status> {
+        self.read_index(account, info, false).await
     }
 
     /// Returns the index of a segment, and reads only the start of its blob.
     async fn read_index(
         &self,
+        account: &AccountId,
         info: &SegmentInfo,
         with_ids: bool,
     ) -> Result<Arc<SegmentIndex>, Status> {
@@ -271,7 +282,7 @@ impl SegmentStore {
             Ok(start)
         });
         let start = start.await?;
-        let index = self.decode(move || SegmentIndex::decode_from(&start));
+        let index = self.decode(account, move || SegmentIndex::decode_from(&start));
         let mut index = index.await?;
         if !with_ids {
             index

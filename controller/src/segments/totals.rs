@@ -79,7 +79,7 @@ impl SegmentStore {
             if !selection.may_be_in(&info) {
                 continue;
             }
-            let Some(index) = unless_lost(self.index(&info).await)? else {
+            let Some(index) = unless_lost(self.index(account, &info).await)? else {
                 is_incomplete = true;
                 continue;
             };
@@ -97,7 +97,7 @@ impl SegmentStore {
                 found.add_encoded(&content, wants_key, |_, record| selection.includes(record))?;
                 Ok(found)
             };
-            found = self.decode(add).await?;
+            found = self.decode(account, add).await?;
             if found.len() > RECORDS_MAX {
                 return Err(Status::resource_exhausted("the response is too large"));
             }
@@ -181,7 +181,7 @@ impl SegmentStore {
                 is_incomplete,
             })
         };
-        self.decode(merge).await
+        self.decode(account, merge).await
     }
 
     pub(super) async fn metrics(
@@ -201,7 +201,7 @@ impl SegmentStore {
             if !selection.may_be_in(&info) {
                 continue;
             }
-            let Some(index) = unless_lost(self.index(&info).await)? else {
+            let Some(index) = unless_lost(self.index(account, &info).await)? else {
                 continue;
             };
             for entry in &index.entries {
