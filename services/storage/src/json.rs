@@ -22,7 +22,7 @@ use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderValue, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Either, Full, Limited};
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::service::Service;
 use subscription::EventStreamBody;
 use time::OffsetDateTime;
@@ -38,6 +38,10 @@ const BODY_MAX_BYTES: usize = 17 << 20;
 const TIDY_EVERY: Duration = Duration::from_secs(60);
 /// The maximum number of requests that occupy a thread at a time.
 const TURNS: usize = 8;
+/// A body above this size is read only when its request has one of [`LARGE_BODIES`] slots. Until
+/// then it stays on its gateway, where it counts for the caller.
+const SMALL_BODY_MAX_BYTES: u64 = 64 << 10;
+const LARGE_BODIES: usize = 16;
 /// The request header that enables long polling: it gives the longest time that `GetRecords` waits
 /// for a record, in milliseconds. Hearth's event source readers send it.
 const WAIT: &str = "x-hearth-wait-ms";
@@ -92,6 +96,7 @@ struct Inner<B> {
     /// Limits the number of requests that occupy a blocking thread. More threads would not help,
     /// because the database serves one request at a time.
     turns: Slots,
+    large_bodies: Slots,
     /// Held for reading by the operations in [`Backend::NOT_ATOMIC`], and for writing by a backup.
     not_atomic: Arc<RwLock<()>>,
     /// Counts the operations that may have written data. A long-polling `GetRecords` waits for this
@@ -125,6 +130,7 @@ impl<B: Backend> JsonFrontend<B> {
         Self(Arc::new(Inner {
             backend,
             turns: Slots::new(TURNS),
+            large_bodies: Slots::new(LARGE_BODIES),
             not_atomic: Arc::default(),
             written: watch::Sender::new(0),
             clock: Arc::clone(&node_env.clock),
@@ -187,6 +193,13 @@ impl<B: Backend> Service<Request<Incoming>> for JsonFrontend<B> {
         Box::pin(async move {
             let (parts, body) = request.into_parts();
             let form = WireFormat::of::<B>(&parts.headers);
+            let length = body.size_hint().upper();
+            let _slot = if length.is_none_or(|length| length > SMALL_BODY_MAX_BYTES) {
+                let owner = Space::claimed_owner(&parts.headers);
+                Some(inner.large_bodies.acquire(owner).await)
+            } else {
+                None
+            };
             let (status, text) = match inner.read(&parts, body, form).await {
                 Err(problem) => problem,
                 Ok(requested) => {

@@ -150,6 +150,13 @@ impl Space {
         Some(owner.to_owned())
     }
 
+    /// Returns the account that a request names. It records nothing, so it may precede authentication.
+    pub(crate) fn claimed_owner(headers: &HeaderMap) -> &str {
+        let text = headers.get(OWNER).and_then(|value| value.to_str().ok());
+        let owner = text.and_then(|text| text.split(':').next());
+        owner.unwrap_or(MANAGEMENT)
+    }
+
     pub(crate) fn set_quota(&self, owner: &str, quota: Option<u64>) {
         let mut ledger = self.ledger();
         match quota {
