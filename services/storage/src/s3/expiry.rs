@@ -1,4 +1,4 @@
-//! Deletes what the lifecycle rules of the buckets have expired. Each page is one transaction that
+//! Applies the buckets' lifecycle rules: expirations and transitions. Each page is one transaction that
 //! reads the rules and the versions again, so a client's change in between is never overlooked.
 
 use std::sync::Arc;
@@ -99,7 +99,7 @@ impl Sweep {
         Ok(())
     }
 
-    /// Expires the versions of one page. Returns its end, unless it is empty.
+    /// Applies the rules to the versions of one page. Returns its end, unless it is empty.
     fn versions(
         &self,
         store: &Store,
@@ -117,6 +117,12 @@ impl Sweep {
         for version in &page {
             let (key, position) = (&version.key, self.position(tx, version)?);
             if !lifecycle::is_expired(&rules, version, position, self.now_ms) {
+                if let Some(class) = lifecycle::transition(&rules, version, position, self.now_ms) {
+                    let mut entry = version.entry.clone();
+                    entry.attributes.storage_class = Some(class.to_owned());
+                    let change = "UPDATE versions SET entry = ? WHERE id = ?";
+                    tx.execute(change, params![serde_json::to_string(&entry)?, version.id])?;
+                }
                 continue;
             }
             let is_current = matches!(position, Position::Current { .. }) && version.file.is_some();
@@ -295,6 +301,37 @@ mod tests {
         assert_eq!(left_after(&store, 3).await, 1);
         assert_eq!(left_after(&store, 3).await, 0);
         assert_eq!(files(dir.path()), 0);
+    }
+
+    #[tokio::test]
+    async fn transitions_change_the_class_of_large_versions_in_one_direction() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = with_bucket(dir.path()).await;
+        execute(&store, "UPDATE buckets SET versioning = 'Enabled'").await;
+        for key in ["logs/a", "logs/a", "kept", "logs/small"] {
+            put(&store, key, "x").await.unwrap();
+        }
+        let grow = "UPDATE versions SET entry = json_set(entry, '$.size', 131072) WHERE id < 4";
+        execute(&store, grow).await;
+        let actions = "<NoncurrentVersionTransition><NoncurrentDays>40</NoncurrentDays>\
+            <StorageClass>ONEZONE_IA</StorageClass></NoncurrentVersionTransition>\
+            <Transition><Days>30</Days><StorageClass>STANDARD_IA</StorageClass></Transition>\
+            <Transition><Days>60</Days><StorageClass>GLACIER_IR</StorageClass></Transition>\
+            <Transition><Days>200</Days><StorageClass>GLACIER</StorageClass></Transition>";
+        set_rule(&store, actions).await;
+        let classes = "SELECT group_concat(coalesce(json_extract(entry, \
+            '$.attributes.storage_class'), '-'), ' ') FROM (SELECT entry FROM versions ORDER BY id)";
+        for (days, expected) in [
+            (29, "- - - -"),
+            (31, "- STANDARD_IA - -"),
+            (201, "ONEZONE_IA GLACIER_IR - -"),
+            (31, "ONEZONE_IA GLACIER_IR - -"),
+        ] {
+            assert_eq!(left_after(&store, days).await, 4);
+            let found = store
+                .run(move |_, tx, _| Ok(tx.query_row(classes, [], |row| row.get::<_, String>(0))?));
+            assert_eq!(found.await.unwrap(), expected, "{days}");
+        }
     }
 
     #[test]

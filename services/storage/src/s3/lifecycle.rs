@@ -1,4 +1,4 @@
-//! The lifecycle rules of a bucket: when objects, versions and uploads expire. Source:
+//! The lifecycle rules of a bucket: when objects, versions and uploads expire or change their class. Source:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/lifecycle-expire-general-considerations.html>
 
 use rusqlite::Transaction;
@@ -12,6 +12,19 @@ use super::{archive, documents, lists, settings};
 const DAY_S: i64 = 86_400;
 /// The largest number of noncurrent versions that a rule can retain.
 pub(super) const RETAINED_MAX: i32 = 100;
+/// The classes that can be read without a restore, in the only order in which an object can pass
+/// through them. Source:
+/// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/lifecycle-transition-general-considerations.html>
+const READABLE_CLASSES: [&str; 6] = [
+    StorageClass::STANDARD,
+    StorageClass::REDUCED_REDUNDANCY,
+    StorageClass::STANDARD_IA,
+    StorageClass::INTELLIGENT_TIERING,
+    StorageClass::ONEZONE_IA,
+    StorageClass::GLACIER_IR,
+];
+/// Smaller objects keep their class, unless the rule has a filter by size.
+const TRANSITION_MIN_BYTES: u64 = 128 << 10;
 
 /// Whether a rule applies to an object.
 fn applies_to(rule: &LifecycleRule, key: &str, entry: &ObjectEntry) -> bool {
@@ -105,6 +118,68 @@ pub(super) fn is_expired(
     };
     let applies = |rule: &&LifecycleRule| applies_to(rule, &version.key, &version.entry);
     rules.iter().filter(applies).any(expires)
+}
+
+fn has_size_filter(rule: &LifecycleRule) -> bool {
+    rule.filter.as_ref().is_some_and(|one| {
+        let sizes = match &one.and {
+            Some(all) => [all.object_size_greater_than, all.object_size_less_than],
+            None => [one.object_size_greater_than, one.object_size_less_than],
+        };
+        sizes.iter().any(Option::is_some)
+    })
+}
+
+/// Returns the target classes of a rule's transitions that are due at `now`, in seconds since 1970.
+fn due_classes(
+    rule: &LifecycleRule,
+    modified_ms: i64,
+    position: Position,
+    now: i64,
+) -> Vec<&TransitionStorageClass> {
+    let is_due = |since_ms, days: Option<i32>| {
+        days.is_some_and(|days| midnight_after(since_ms, days) <= now)
+    };
+    let is_past = |date: Timestamp| OffsetDateTime::from(date).unix_timestamp() <= now;
+    match position {
+        Position::Current { .. } => {
+            let all = rule.transitions.iter().flatten();
+            all.filter(|one| is_due(modified_ms, one.days) || one.date.clone().is_some_and(is_past))
+                .filter_map(|one| one.storage_class.as_ref())
+                .collect()
+        }
+        Position::Noncurrent { since_ms, newer } => {
+            let all = rule.noncurrent_version_transitions.iter().flatten();
+            all.filter(|one| newer >= one.newer_noncurrent_versions.unwrap_or(0))
+                .filter(|one| is_due(since_ms, one.noncurrent_days))
+                .filter_map(|one| one.storage_class.as_ref())
+                .collect()
+        }
+    }
+}
+
+/// Returns the class that a version moves to at `now_ms`, if any. Archive classes are ignored.
+pub(super) fn transition(
+    rules: &[LifecycleRule],
+    version: &Version,
+    position: Position,
+    now_ms: i64,
+) -> Option<&'static str> {
+    let entry = &version.entry;
+    let current = entry.attributes.storage_class.as_deref();
+    let current = current.unwrap_or(StorageClass::STANDARD);
+    // AWS has no transition from One Zone-IA to Glacier Instant Retrieval.
+    if version.file.is_none() || current == StorageClass::ONEZONE_IA {
+        return None;
+    }
+    let rank = |class: &str| READABLE_CLASSES.iter().position(|one| *one == class);
+    let due = rules
+        .iter()
+        .filter(|rule| applies_to(rule, &version.key, entry))
+        .filter(|rule| entry.size >= TRANSITION_MIN_BYTES || has_size_filter(rule))
+        .flat_map(|rule| due_classes(rule, version.modified, position, now_ms / 1_000));
+    let last = due.filter_map(|class| rank(class.as_str())).max()?;
+    (last > rank(current)?).then_some(READABLE_CLASSES[last])
 }
 
 /// Whether a rule aborts an incomplete multipart upload at `now_ms`.
