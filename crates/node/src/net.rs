@@ -102,7 +102,7 @@ impl NetStream {
     ///
     /// # Errors
     /// `PermissionDenied` if its certificate names another node.
-    pub fn check_peer(&self, role: NodeRole, id: u64) -> io::Result<()> {
+    pub(crate) fn check_peer(&self, role: NodeRole, id: u64) -> io::Result<()> {
         crate::tls::access::check_claim(&self.caller, role, id)
             .map_err(|reason| io::Error::new(io::ErrorKind::PermissionDenied, reason))
     }
@@ -233,6 +233,31 @@ impl Connected for NetStream {
             addr: self.peer,
             caller: self.caller.clone(),
         }
+    }
+}
+
+/// A network whose connections reach only one node. Another node may have taken its address, and
+/// must not get its data.
+#[derive(Debug)]
+pub struct SingleNodeNet {
+    /// The network that authenticates the node.
+    pub net: SharedNet,
+    /// The role in the node's certificate.
+    pub role: NodeRole,
+    /// The id in the node's certificate.
+    pub id: u64,
+}
+
+#[async_trait]
+impl Net for SingleNodeNet {
+    async fn connect(&self, addr: &str) -> io::Result<NetStream> {
+        let stream = self.net.connect(addr).await?;
+        stream.check_peer(self.role, self.id)?;
+        Ok(stream)
+    }
+
+    async fn listen(&self, addr: SocketAddr) -> Result<Box<dyn NetListener>, ListenError> {
+        self.net.listen(addr).await
     }
 }
 

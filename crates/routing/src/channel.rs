@@ -2,12 +2,13 @@
 //! `hearth_node::grpc` creates the channels. The messages on them are defined elsewhere.
 
 use std::io;
+use std::sync::Arc;
 
 use hearth_core::ids::NodeId;
 use hearth_link::GatewayLink;
 use hearth_node::config::{HumanDuration, HumanSize};
 use hearth_node::grpc::{ChannelOptions, ClusterChannel, ClusterIdentity, channel};
-use hearth_node::net::SharedNet;
+use hearth_node::net::{SharedNet, SingleNodeNet};
 use hearth_node::tls::NodeRole;
 use tonic::Status;
 
@@ -33,17 +34,26 @@ impl Dialer {
         Self { net, identity }
     }
 
-    /// Returns a channel that connects on first use and reconnects after a disconnect.
-    pub(crate) fn channel(&self, addr: &str) -> Result<ClusterChannel, Status> {
-        self.dial(addr, &ChannelOptions::default())
+    /// Returns the network for every connection to a worker. It checks the worker's id in the
+    /// certificate, also after a reconnect.
+    fn worker_net(&self, worker: NodeId) -> SharedNet {
+        Arc::new(SingleNodeNet {
+            net: SharedNet::clone(&self.net),
+            role: NodeRole::Worker,
+            id: worker.0,
+        })
+    }
+
+    /// Returns a channel to a worker. It connects on first use and reconnects after a disconnect.
+    pub(crate) fn channel(&self, worker: NodeId, addr: &str) -> Result<ClusterChannel, Status> {
+        self.dial(&self.worker_net(worker), addr, &ChannelOptions::default())
     }
 
     /// Opens a link to a worker. Returns `None` if the worker accepts only gRPC.
     pub(crate) async fn link(&self, worker: NodeId, addr: &str) -> io::Result<Option<GatewayLink>> {
         let limit = ChannelOptions::default().connect_timeout.0;
-        let stream = tokio::time::timeout(limit, self.net.connect(addr)).await??;
-        // Another worker may have taken the address, and must not get this worker's payloads.
-        stream.check_peer(NodeRole::Worker, worker.0)?;
+        let net = self.worker_net(worker);
+        let stream = tokio::time::timeout(limit, net.connect(addr)).await??;
         hearth_link::connect(stream, self.identity.get().unwrap_or_default()).await
     }
 
@@ -58,27 +68,70 @@ impl Dialer {
             keep_alive_timeout: HumanDuration::from_millis(800),
             ..ChannelOptions::default()
         };
-        self.dial(addr, &options)
+        self.dial(&self.net, addr, &options)
     }
 
-    /// Returns a channel to a worker for the logs of functions.
-    pub fn logs(&self, addr: &str) -> Result<ClusterChannel, Status> {
+    /// Returns a channel to a worker for logs, metrics and usage.
+    pub fn logs(&self, worker: NodeId, addr: &str) -> Result<ClusterChannel, Status> {
         let options = ChannelOptions {
             stream_window: LOGS_STREAM_WINDOW,
             ..ChannelOptions::default()
         };
-        self.dial(addr, &options)
+        self.dial(&self.worker_net(worker), addr, &options)
     }
 
-    fn dial(&self, addr: &str, options: &ChannelOptions) -> Result<ClusterChannel, Status> {
-        channel(&self.net, addr, options, &self.identity)
+    fn dial(
+        &self,
+        net: &SharedNet,
+        addr: &str,
+        options: &ChannelOptions,
+    ) -> Result<ClusterChannel, Status> {
+        channel(net, addr, options, &self.identity)
             .map_err(|error| Status::invalid_argument(error.to_string()))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use hearth_node::NodeEnv;
+    use hearth_node::grpc::with_deadline;
+    use hearth_node::tls::{CaBundle, CertificateAuthority, NodeName, Tls};
+    use hearth_proto::internal::v1 as pb;
+    use pb::function_logs_client::FunctionLogsClient;
+
     use super::*;
+
+    #[tokio::test]
+    async fn another_worker_at_the_address_of_a_worker_gets_no_request() {
+        const LONG: Duration = Duration::from_secs(600);
+        let NodeEnv { net, clock, .. } = NodeEnv::system();
+        let ca = CertificateAuthority::generate("c", clock.unix_ms()).unwrap();
+        let bundle = CaBundle::from_certificates(&[ca.certificate()]);
+        let net_of = |role, id| {
+            let name = NodeName::new("c", role, id).unwrap();
+            let credentials = ca.issue(&bundle, &name, clock.unix_ms(), LONG).unwrap();
+            let tls = Tls::from_credentials(credentials, &clock).unwrap();
+            tls.net(&net, NodeRole::Worker)
+        };
+        let other = net_of(NodeRole::Worker, 102);
+        let mut listener = other.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let addr = listener.local_addr().to_string();
+        tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+
+        let dialer = Dialer::new(net_of(NodeRole::Gateway, 201), ClusterIdentity::unknown());
+        assert!(dialer.worker_net(NodeId(102)).connect(&addr).await.is_ok());
+        let (worker, reason) = (NodeId(101), "hearth://c/worker/102 is not worker 101");
+        let error = dialer.link(worker, &addr).await.unwrap_err();
+        assert_eq!(error.to_string(), reason);
+        for channel in [dialer.logs(worker, &addr), dialer.channel(worker, &addr)] {
+            let mut client = FunctionLogsClient::new(channel.unwrap());
+            let append = client.append(pb::AppendLogEventsRequest::default());
+            let status = with_deadline(append, LONG).await.unwrap_err();
+            assert!(format!("{status:?}").contains(reason), "{status:?}");
+        }
+    }
 
     #[test]
     fn unread_live_tails_leave_room_on_their_connection() {

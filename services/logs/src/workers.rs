@@ -224,7 +224,7 @@ impl LogReaders {
             let retained = channels.get(&id).filter(|(known, _)| *known == addr);
             let channel = match retained {
                 Some((_, channel)) => channel.clone(),
-                None => match self.dialer.logs(&addr) {
+                None => match self.dialer.logs(id, &addr) {
                     Ok(channel) => channel,
                     Err(status) => {
                         missing(id, &status);

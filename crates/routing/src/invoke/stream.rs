@@ -119,7 +119,7 @@ async fn open_grpc(
     invoker: &Invoker,
     worker: &Worker,
 ) -> Result<IncomingFrames<pb::WorkerFrame>, tonic::Status> {
-    let channel = invoker.parts.dialer.channel(&worker.addr)?;
+    let channel = invoker.parts.dialer.channel(worker.id, &worker.addr)?;
     let mut client = InvocationsClient::new(channel).max_decoding_message_size(MESSAGE_MAX_BYTES);
     let outgoing = open_outbox(invoker, worker, Transport::Network);
     let frames = client.exchange(outgoing).await?.into_inner();
