@@ -82,11 +82,17 @@ impl TrustService {
         voters.chain(members.learners.into_values()).collect()
     }
 
-    /// Returns the revoked names of the roles that may call workers or the storage.
-    fn revoked_callers(&self) -> Vec<String> {
+    /// Returns the revoked names of all roles but workers. Only controllers serve workers, and
+    /// gateways call only those in the catalog.
+    fn revoked_names(&self) -> Vec<String> {
         let consensus = &self.operations.consensus;
         let mut names = Vec::new();
-        for role in [NodeRole::Controller, NodeRole::Gateway, NodeRole::Operator] {
+        for role in [
+            NodeRole::Controller,
+            NodeRole::Gateway,
+            NodeRole::Storage,
+            NodeRole::Operator,
+        ] {
             for id in consensus.read(|m| m.state().nodes.revocations.ids(role.as_str())) {
                 let name = NodeName::new(&self.cluster_id, role, id);
                 names.extend(name.ok().map(|name| name.to_string()));
@@ -265,7 +271,7 @@ impl Trust for TrustService {
             release: env!("CARGO_PKG_VERSION").to_owned(),
             now_ms: self.now_ms(),
             has_leader: self.operations.consensus.leadership().leader.is_some(),
-            revoked: self.revoked_callers(),
+            revoked: self.revoked_names(),
         }))
     }
 

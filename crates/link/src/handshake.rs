@@ -40,6 +40,7 @@ pub async fn connect(mut stream: NetStream, cluster_id: &str) -> io::Result<Opti
         let mut ticket: Ticket = NO_TICKET;
         stream.read_exact(ticket.as_flattened_mut()).await?;
         let local = local::connect(&ticket).await;
+        let local = local.map(|link| link.authenticated_by(&stream));
         let transport = local.as_ref().map_or(Transport::Network, Link::transport);
         send(&mut stream, &[&[transport as u8]]).await?;
         Ok(local.or_else(|| Some(Link::socket(transport, stream))))
@@ -76,7 +77,10 @@ impl Acceptor {
         send(&mut stream, &[PREFACE, ticket.as_flattened()]).await?;
         let link = match stream.read_u8().await? {
             n if n == Transport::Network as u8 => Some(Link::socket(Transport::Network, stream)),
-            n if n == Transport::UnixSocket as u8 => offer.and_then(LocalOffer::accept_socket),
+            n if n == Transport::UnixSocket as u8 => {
+                let link = offer.and_then(LocalOffer::accept_socket);
+                link.map(|link| link.authenticated_by(&stream))
+            }
             n if n == Transport::InProcess as u8 => offer.and_then(LocalOffer::accept_in_process),
             _ => None,
         };

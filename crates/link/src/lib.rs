@@ -19,7 +19,7 @@ use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt as _, StreamExt as _};
 pub use handshake::{Acceptor, connect};
-use hearth_node::net::Io;
+use hearth_node::net::{Io, NetStream};
 use hearth_proto::internal::v1::{GatewayFrame, WorkerFrame};
 pub use listener::LinkListener;
 use prost::Message;
@@ -74,6 +74,15 @@ impl<In: Message + Default + 'static, Out: Message + Unpin + 'static> Link<In, O
     fn socket(transport: Transport, socket: impl Io) -> Self {
         let carrier = Carrier::Socket(Box::new(socket));
         Self { transport, carrier }
+    }
+
+    /// Ties a local link to the connection that authenticated its peer, so that a revocation of
+    /// the peer closes it. Within one process there is nothing to protect.
+    fn authenticated_by(self, stream: &NetStream) -> Self {
+        match self.carrier {
+            Carrier::Socket(socket) => Self::socket(self.transport, stream.with_same_peer(socket)),
+            Carrier::Memory(..) => self,
+        }
     }
 
     /// Returns the transport that the handshake chose.

@@ -19,7 +19,7 @@ use tonic::transport::server::Connected;
 use crate::listen::{self, ListenError};
 use crate::own_ports::PortMarker;
 use crate::tls::plain::{self, TlsMismatchLogFlag};
-use crate::tls::{NodeName, NodeRole};
+use crate::tls::{NodeName, NodeRole, RevocationCheck};
 
 /// The maximum number of bytes that [`NetStream::peek`] reads. Most request heads are shorter.
 const PEEK_BYTES: usize = 4 << 10;
@@ -69,6 +69,8 @@ pub struct NetStream {
     io: Box<dyn Io>,
     peer: SocketAddr,
     caller: Caller,
+    /// The check before each read and write, which fails when the peer has been revoked.
+    revocation: Option<RevocationCheck>,
     /// `Some` on a plaintext connection until its first byte has been checked for TLS. The inner
     /// flag, if there is one, records whether a TLS peer has already been logged.
     unheard: Option<Option<Arc<TlsMismatchLogFlag>>>,
@@ -85,6 +87,7 @@ impl NetStream {
             io: Box::new(io),
             peer,
             caller: Caller::Unknown,
+            revocation: None,
             unheard: None,
             place: None,
             peeked: Bytes::new(),
@@ -96,6 +99,33 @@ impl NetStream {
     pub(crate) fn with_caller(mut self, caller: Caller) -> Self {
         self.caller = caller;
         self
+    }
+
+    /// Makes reads and writes fail while the peer's certificate is revoked.
+    ///
+    /// # Errors
+    /// `PermissionDenied` if it is revoked already.
+    pub(crate) fn until_revoked(mut self, check: RevocationCheck) -> io::Result<Self> {
+        self.revocation = Some(check);
+        self.check_revocation()?;
+        Ok(self)
+    }
+
+    fn check_revocation(&self) -> io::Result<()> {
+        match (&self.revocation, &self.caller) {
+            (Some(revocation), Caller::Node(name)) => revocation.check(name),
+            _ => Ok(()),
+        }
+    }
+
+    /// Wraps another connection to this connection's peer. A revocation of the peer closes both.
+    #[must_use]
+    pub fn with_same_peer(&self, io: impl Io) -> Self {
+        Self {
+            caller: self.caller.clone(),
+            revocation: self.revocation.clone(),
+            ..Self::new(io, self.peer)
+        }
     }
 
     /// Checks that the other end is this node. A plaintext connection passes.
@@ -161,6 +191,7 @@ impl AsyncRead for NetStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.check_revocation()?;
         if !self.peeked.is_empty() {
             let length = self.peeked.len().min(buffer.remaining());
             buffer.put_slice(&self.peeked.split_to(length));
@@ -191,6 +222,7 @@ impl AsyncWrite for NetStream {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.check_revocation()?;
         Pin::new(&mut self.io).poll_write(cx, bytes)
     }
 
@@ -199,6 +231,7 @@ impl AsyncWrite for NetStream {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.check_revocation()?;
         Pin::new(&mut self.io).poll_write_vectored(cx, slices)
     }
 

@@ -15,7 +15,7 @@
 //! | `validity` | the time at which a certificate is renewed |
 //!
 //! A certificate is checked when a connection is established. An open connection stays open when
-//! the certificate expires or is replaced.
+//! the certificate expires or is replaced. Its next read or write fails when the peer is revoked.
 //!
 //! Joining and renewing are calls to a controller and are in the crate `hearth`.
 
@@ -46,6 +46,7 @@ use configs::RustlsConfigs;
 pub(crate) use configs::provider;
 pub use credentials::{CaBundle, Credentials, CredentialsError, KeyPem};
 pub use name::{NameError, NodeName, NodeRole};
+pub(crate) use net::RevocationCheck;
 pub use net::joining_net;
 use net::{PeerErrorLog, TlsNet};
 pub use options::{TlsFiles, TlsMode, TlsOptions};
@@ -113,7 +114,7 @@ struct TlsInner {
     files: Option<TlsFiles>,
     check_every: Duration,
     now: ArcSwap<LoadedCredentials>,
-    /// The callers whose connections are rejected. A controller checks each call instead.
+    /// The peers whose connections are rejected or closed, both callers and servers.
     revoked: ArcSwap<BTreeSet<NodeName>>,
     complaints: PeerErrorLog,
 }
@@ -275,7 +276,6 @@ impl TlsInner {
     /// Reads the revoked names. If the file cannot be read, the previous ones stay revoked.
     fn load_revoked(&self) {
         if let Some(files) = &self.files
-            && self.name.role != NodeRole::Controller
             && let Ok(text) = std::fs::read_to_string(files.revoked())
         {
             let names = text
@@ -531,6 +531,51 @@ mod tests {
         tls.reload();
         assert!(!is_served(NodeRole::Gateway).await);
         assert!(is_served(NodeRole::Operator).await);
+    }
+
+    #[tokio::test]
+    async fn a_revocation_closes_the_open_connections_of_a_caller() {
+        let world = TlsFixture::new();
+        let (tls, files) = world.tls_with_files(NodeRole::Storage);
+        let (mut listener, addr) = TlsNetOf(&tls).listen().await;
+        let gateway = world.tls(NodeRole::Gateway);
+        let (net, addr) = (
+            gateway.net(&TcpNet::shared(), NodeRole::Storage),
+            addr.to_string(),
+        );
+        let (client, accepted) = tokio::join!(net.connect(&addr), listener.accept());
+        let (mut client, mut accepted) = (client.unwrap(), accepted.unwrap());
+        client.write_all(b"ab").await.unwrap();
+        client.flush().await.unwrap();
+        let mut local = accepted.with_same_peer(tokio::io::empty());
+        assert_eq!(accepted.read_u8().await.unwrap(), b'a');
+        local.write_u8(0).await.unwrap();
+
+        std::fs::write(files.revoked(), "hearth://c/gateway/1").unwrap();
+        tls.reload();
+        accepted.read_u8().await.unwrap_err();
+        accepted.write_u8(0).await.unwrap_err();
+        local.write_u8(0).await.unwrap_err();
+    }
+
+    #[tokio::test]
+    async fn a_revoked_server_loses_its_clients_until_the_revocation_is_undone() {
+        let world = TlsFixture::new();
+        let (addr, _served) = serve(&world.tls(NodeRole::Controller)).await;
+        let addr = addr.to_string();
+        for role in [NodeRole::Worker, NodeRole::Controller] {
+            let (tls, files) = world.tls_with_files(role);
+            let net = calling(&tls);
+            let mut open = net.connect(&addr).await.unwrap();
+            std::fs::write(files.revoked(), "hearth://c/controller/1").unwrap();
+            tls.reload();
+            open.write_u8(0).await.unwrap_err();
+            let error = net.connect(&addr).await.unwrap_err();
+            assert!(error.to_string().contains("is revoked"), "{error}");
+            std::fs::write(files.revoked(), "").unwrap();
+            tls.reload();
+            net.connect(&addr).await.unwrap();
+        }
     }
 
     #[tokio::test]

@@ -20,7 +20,7 @@ use tracing::warn;
 use super::callers::{GUEST_LIMIT, GUESTS_MAX, PendingHandshakes, joining_connection};
 use super::configs::{self, ALPN_JOIN};
 use super::credentials::name_and_validity;
-use super::name::NodeRole;
+use super::name::{NodeName, NodeRole};
 use super::rejection::explain;
 use super::verify::{Trust, Verifier};
 use super::{TlsError, TlsInner};
@@ -49,6 +49,22 @@ const WRITE_BYTES: Option<usize> = Some(FRAME_MAX_BYTES as usize);
 /// identified by the URIs in their certificates.
 const SERVER_NAME: &str = "node.hearth.invalid";
 
+/// The check of a connection's peer against the revoked names. It takes no lock.
+#[derive(Clone, Debug)]
+pub(crate) struct RevocationCheck(Arc<TlsInner>);
+
+impl RevocationCheck {
+    pub(crate) fn check(&self, peer: &NodeName) -> io::Result<()> {
+        if !self.0.revoked.load().contains(peer) {
+            return Ok(());
+        }
+        let reason = format!("the certificate of {peer} is revoked");
+        self.0
+            .complain(&peer.to_string(), &reason, "a connection was closed");
+        Err(io::Error::new(io::ErrorKind::PermissionDenied, reason))
+    }
+}
+
 /// TLS on top of another network.
 #[derive(Debug)]
 pub(super) struct TlsNet {
@@ -68,7 +84,8 @@ impl Net for TlsNet {
             addr: addr.to_owned(),
             tls: Some(Arc::clone(&self.tls)),
         };
-        connect(config, stream, peer).await
+        let stream = connect(config, stream, peer).await?;
+        stream.until_revoked(RevocationCheck(Arc::clone(&self.tls)))
     }
 
     async fn listen(&self, addr: SocketAddr) -> Result<Box<dyn NetListener>, ListenError> {
@@ -276,7 +293,11 @@ impl NetListener for TlsListener {
 
 /// Performs the handshake and returns the connection with the identity of its caller. Returns
 /// `None` if the caller does not belong to this cluster.
-async fn handshake(tls: &TlsInner, stream: NetStream, guests: Arc<Semaphore>) -> Option<NetStream> {
+async fn handshake(
+    tls: &Arc<TlsInner>,
+    stream: NetStream,
+    guests: Arc<Semaphore>,
+) -> Option<NetStream> {
     let addr = stream.peer();
     let stream = read_ahead(stream, tls.name.role);
     let mut hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream);
@@ -306,14 +327,12 @@ async fn handshake(tls: &TlsInner, stream: NetStream, guests: Arc<Semaphore>) ->
         Ok(mut stream) => {
             stream.get_mut().1.set_buffer_limit(WRITE_BYTES);
             let caller = proven_identity(stream.get_ref().1)?;
-            if let Caller::Node(name) = &caller
-                && tls.revoked.load().contains(name.as_ref())
-            {
-                let reason = format!("the certificate of {name} is revoked");
-                tls.complain(&addr.ip().to_string(), &reason, "a caller was rejected");
-                return None;
+            let stream = NetStream::new(stream, addr).with_caller(caller);
+            // A controller checks each call against its own state, and responds with the reason.
+            if tls.name.role == NodeRole::Controller {
+                return Some(stream);
             }
-            Some(NetStream::new(stream, addr).with_caller(caller))
+            stream.until_revoked(RevocationCheck(Arc::clone(tls))).ok()
         }
         Err((error, stream)) => {
             tls.log_rejection(addr, &error);
