@@ -194,11 +194,11 @@ def sample(role):
 
 
 # Tables whose keys are the user's.
-FREE_TABLES = {"peers", "labels", "brokers", "mirrors", "runtime_substitutes", "signing_profiles"}
+FREE_TABLES = {"peers", "labels", "worker_labels", "brokers", "mirrors", "runtime_substitutes", "signing_profiles"}
 # Options that the chart sets, or that have a value of their own. `options` must not have them.
 OF_ALL_ROLES = "node_id cluster_id listen advertise admin_listen data_dir controllers region account_id tls telemetry"
 RESERVED = {
-    "controller": "peers workers.lease",
+    "controller": "worker_labels peers workers.lease",
     "worker": "runtimes_dir memory_mib lease drain_timeout labels",
     "gateway": "auth access_key_id secret_access_key shutdown_timeout domain trusted_proxies client_tls storage.address"
     " plain_http client_ca_file",

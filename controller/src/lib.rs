@@ -57,6 +57,6 @@ pub use encryption::KeyError;
 pub use hearth_node::NodeEnv;
 pub use options::{
     AccountOptions, BackupOptions, BlobOptions, BlobStoreKind, IamOptions, MessageOptions, Options,
-    OptionsError, RaftOptions, S3, SegmentOptions, WorkerOptions,
+    OptionsError, RaftOptions, S3, SegmentOptions, WorkerLabels, WorkerOptions,
 };
 pub use start::{Controller, StartError, start, start_on};

@@ -4,6 +4,7 @@ mod backup;
 mod raft;
 mod segments;
 mod text_keys;
+mod worker_labels;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -25,6 +26,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub use self::backup::BackupOptions;
 pub use self::raft::RaftOptions;
 pub use self::segments::SegmentOptions;
+pub use self::worker_labels::WorkerLabels;
 use crate::blobs::S3Options;
 
 /// Settings of a controller.
@@ -61,6 +63,9 @@ pub struct Options {
     pub segments: SegmentOptions,
     /// Worker timeouts.
     pub workers: WorkerOptions,
+    /// The labels with which workers may register, as an alternative to `hearth label`. It must be
+    /// the same at all controllers. Default none.
+    pub worker_labels: WorkerLabels,
     pub raft: RaftOptions,
     pub iam: IamOptions,
     /// The cluster's master key. The executable always sets it, and never from a file of options.
@@ -276,6 +281,7 @@ impl Default for Options {
             backup: BackupOptions::default(),
             segments: SegmentOptions::default(),
             workers: WorkerOptions::default(),
+            worker_labels: WorkerLabels::default(),
             raft: RaftOptions::default(),
             iam: IamOptions::default(),
             master_key: None,
@@ -379,6 +385,12 @@ impl Options {
         }
         if self.workers.lease.as_millis() <= self.workers.silent_after.as_millis() {
             return wrong("workers.lease", "must be longer than workers.silent_after");
+        }
+        if !self.worker_labels.is_valid() {
+            return wrong(
+                "worker_labels",
+                "keys must be ids or ranges like 101-200, without overlap",
+            );
         }
         if self.segments.sweep_every.0.is_zero() {
             return wrong("segments.sweep_every", "must be positive");

@@ -75,7 +75,7 @@ worker:
   memoryMib: 2048
   drainSeconds: 60            # time that running invocations have when a worker is stopped; functions may run 900
   options: {}                 # any other key of `hearth worker --sample`
-  labels: {}                  # labels that placement may ask for. A change needs `hearth label` (docs/services/capacity-providers.md)
+  labels: {}                  # labels that placement may ask for. A change also restarts the controllers (docs/services/capacity-providers.md)
   antiAffinity: soft
   hostDevices: true           # mounts the node's /dev: loop devices for /tmp of sandboxes. Else /tmp is charged to memory
   volume:                     # unpacked code, added runtimes, logs, images of /tmp. Local disks are best

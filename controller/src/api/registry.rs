@@ -8,6 +8,7 @@ use std::time::Duration;
 use hearth_core::ids::NodeId;
 use hearth_core::provider::Labels;
 use hearth_node::grpc::check_claim;
+use hearth_node::net::{Caller, Peer};
 use hearth_node::tls::NodeRole;
 use hearth_proto::internal::v1 as pb;
 use pb::worker_order::Order;
@@ -20,6 +21,7 @@ use tonic::{Extensions, Request, Response, Status, Streaming};
 
 use crate::leader::{LeaderEvent, LeaderWatch, ORDERS_MAX};
 use crate::machine::ReplicatedState;
+use crate::options::WorkerLabels;
 use crate::raft::Consensus;
 
 /// Time in which a worker must register after it connects.
@@ -31,6 +33,7 @@ const OUT_MAX: usize = 16;
 pub(crate) struct RegistryService {
     consensus: Consensus<ReplicatedState>,
     leader: LeaderWatch,
+    labels: Arc<WorkerLabels>,
     stop: CancellationToken,
     sessions: Arc<AtomicU64>,
 }
@@ -41,11 +44,13 @@ impl RegistryService {
     pub(crate) fn new(
         consensus: Consensus<ReplicatedState>,
         leader: LeaderWatch,
+        labels: WorkerLabels,
         stop: CancellationToken,
     ) -> Self {
         Self {
             consensus,
             leader,
+            labels: Arc::new(labels),
             stop,
             sessions: Arc::default(),
         }
@@ -73,16 +78,24 @@ impl RegistryService {
     ) -> Result<(), Status> {
         let worker = NodeId(register.node_id);
         check_claim(caller, NodeRole::Worker, worker.0)?;
+        // Without TLS, every caller can also act as the operator.
+        if caller
+            .get::<Peer>()
+            .is_none_or(|peer| peer.caller == Caller::Unknown)
+        {
+            return Ok(());
+        }
+        let configured = self.labels.get(worker);
         let labels: Labels = register.labels.clone().into_iter().collect();
         if self
             .consensus
-            .read(|m| m.state().nodes.accepts_labels(worker, &labels))
+            .read(|m| m.state().nodes.accepts_labels(worker, &labels, configured))
         {
             return Ok(());
         }
         let words: Vec<String> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
         Err(Status::permission_denied(format!(
-            "worker {worker} has other labels than the cluster expects: restore them, or approve them with `hearth label {worker} {}`",
+            "worker {worker} has other labels than the operator gave it: restore them, or approve them with `hearth label {worker} {}`",
             words.join(" ")
         )))
     }

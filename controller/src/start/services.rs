@@ -91,6 +91,7 @@ impl ControllerComponents {
         let registry = RegistryService::new(
             self.consensus.clone(),
             leader.clone(),
+            self.options.worker_labels.clone(),
             self.shutdown.token(),
         );
         let admin = self.admin(leader, readers, controllers);

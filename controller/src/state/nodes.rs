@@ -49,26 +49,37 @@ const APPROVED_MAX: usize = 4_096;
 
 impl Nodes {
     /// Whether a worker may register with these labels. They decide which functions it gets, so
-    /// they are fixed by the operator's approval, or else by the worker's first registration.
-    pub(crate) fn accepts_labels(&self, id: NodeId, labels: &Labels) -> bool {
-        match (self.workers.get(&id), self.approved.contains_key(&id)) {
-            (None, false) => true,
-            (Some(known), _) if known.registration.labels == *labels => true,
-            _ => self.is_approved(id, labels),
-        }
+    /// they must come from the operator: by an approval, or `configured` in the controller's options.
+    /// A worker may keep its labels. A new worker that was given none has only its architecture.
+    pub(crate) fn accepts_labels(
+        &self,
+        id: NodeId,
+        labels: &Labels,
+        configured: Option<&Labels>,
+    ) -> bool {
+        let mut given = self
+            .approved
+            .get(&id)
+            .into_iter()
+            .chain(configured)
+            .peekable();
+        let is_unchanged = match self.workers.get(&id) {
+            Some(known) => known.registration.labels == *labels,
+            None => given.peek().is_none() && self.are_given(id, labels, &Labels::new()),
+        };
+        is_unchanged || given.any(|given| self.are_given(id, labels, given))
     }
 
-    fn is_approved(&self, id: NodeId, labels: &Labels) -> bool {
-        let Some(mut approved) = self.approved.get(&id).cloned() else {
-            return false;
-        };
-        // An approval without an architecture leaves the architecture as it is.
+    /// Whether a worker's labels are those that the operator has given to it.
+    fn are_given(&self, id: NodeId, labels: &Labels, given: &Labels) -> bool {
+        let mut given = given.clone();
+        // Labels without an architecture leave the architecture as it is.
         let known = self.workers.get(&id).map(|w| &w.registration.labels);
         if let Some(architecture) = known.unwrap_or(labels).get(ARCHITECTURE_LABEL) {
-            let entry = approved.entry(ARCHITECTURE_LABEL.to_owned());
+            let entry = given.entry(ARCHITECTURE_LABEL.to_owned());
             entry.or_insert_with(|| architecture.clone());
         }
-        approved == *labels
+        given == *labels
     }
 
     pub(super) fn approve_labels(&mut self, id: NodeId, labels: &Labels) -> Result<()> {
@@ -85,7 +96,8 @@ impl Nodes {
     }
 
     pub(super) fn register(&mut self, id: NodeId, registration: Registration) {
-        if self.is_approved(id, &registration.labels) {
+        let approved = self.approved.get(&id);
+        if approved.is_some_and(|given| self.are_given(id, &registration.labels, given)) {
             self.approved.remove(&id);
         }
         let worker = RegisteredWorker {
@@ -192,7 +204,7 @@ mod tests {
     }
 
     fn register(nodes: &mut Nodes, labels: Labels) {
-        assert!(nodes.accepts_labels(WORKER, &labels));
+        assert!(nodes.accepts_labels(WORKER, &labels, None));
         let registration = Registration {
             incarnation: Incarnation(1),
             addr: "worker:1".to_owned(),
@@ -206,22 +218,46 @@ mod tests {
     #[test]
     fn a_worker_changes_its_labels_only_as_approved() {
         let (mut nodes, arm) = (Nodes::default(), Some("arm64"));
+        nodes.approve_labels(WORKER, &labels("a", None)).unwrap();
         register(&mut nodes, labels("a", arm));
-        assert!(!nodes.accepts_labels(WORKER, &labels("b", arm)));
-        assert!(!nodes.accepts_labels(WORKER, &Labels::new()));
+        assert!(!nodes.accepts_labels(WORKER, &labels("b", arm), None));
+        assert!(!nodes.accepts_labels(WORKER, &Labels::new(), None));
         nodes.approve_labels(WORKER, &labels("b", None)).unwrap();
-        assert!(!nodes.accepts_labels(WORKER, &labels("b", Some("x86_64"))));
+        assert!(!nodes.accepts_labels(WORKER, &labels("b", Some("x86_64")), None));
         // The running process may reconnect before it is restarted with the new labels.
         register(&mut nodes, labels("a", arm));
         register(&mut nodes, labels("b", arm));
-        assert!(!nodes.accepts_labels(WORKER, &labels("a", arm)));
+        assert!(!nodes.accepts_labels(WORKER, &labels("a", arm), None));
+    }
+
+    #[test]
+    fn a_new_worker_chooses_only_its_architecture() {
+        let nodes = Nodes::default();
+        let architecture = Labels::from([(ARCHITECTURE_LABEL.to_owned(), "arm64".to_owned())]);
+        assert!(nodes.accepts_labels(WORKER, &architecture, None));
+        assert!(!nodes.accepts_labels(WORKER, &labels("a", Some("arm64")), None));
+        // Omitting a label can give access too, as with a reservation.
+        assert!(!nodes.accepts_labels(WORKER, &architecture, Some(&labels("a", None))));
+    }
+
+    #[test]
+    fn a_worker_follows_a_change_of_the_configured_labels() {
+        let (mut nodes, arm) = (Nodes::default(), Some("arm64"));
+        let (old, new) = (labels("a", None), labels("b", None));
+        assert!(nodes.accepts_labels(WORKER, &labels("a", arm), Some(&old)));
+        nodes.approve_labels(WORKER, &old).unwrap();
+        register(&mut nodes, labels("a", arm));
+        for (zone, is_accepted) in [("a", true), ("b", true), ("c", false)] {
+            let result = nodes.accepts_labels(WORKER, &labels(zone, arm), Some(&new));
+            assert_eq!(result, is_accepted, "{zone}");
+        }
     }
 
     #[test]
     fn an_approval_binds_the_first_registration() {
         let mut nodes = Nodes::default();
         nodes.approve_labels(WORKER, &labels("a", None)).unwrap();
-        assert!(!nodes.accepts_labels(WORKER, &labels("b", None)));
+        assert!(!nodes.accepts_labels(WORKER, &labels("b", None), None));
         register(&mut nodes, labels("a", Some("arm64")));
     }
 }

@@ -37,6 +37,10 @@
 {{- $storage := dict "root" . "role" "storage" }}
 {{- $_ := set $options "backup" (dict "storage_address" (printf "%s-0.%s:7600" (include "hearth.roleName" $storage) (include "hearth.roleDomain" $storage))) }}
 {{- end }}
+{{- /* Workers cannot choose their labels. The ids are in blocks of 100, so that adding a worker rarely restarts the controllers. */}}
+{{- /* An empty table is needed too: it lets workers drop their earlier labels. */}}
+{{- $last := add 200 (mul 100 (div (sub (int .Values.worker.replicas) 1) 100)) }}
+{{- $_ := set $options "worker_labels" (dict (printf "101-%d" $last) (.Values.worker.labels | default dict)) }}
 {{- if $values.s3SecretName }}
 {{- $_ := set $options "blobs" (dict "s3" (dict "secret_access_key_file" "/etc/hearth/s3/secret-access-key")) }}
 {{- end }}

@@ -205,6 +205,10 @@ def test_a_worker_that_is_not_registered_gets_nothing(site, tmp_path):
     assert get_code(site, pem).status == DENIED
     for rpc in ("Catalog/LogGroups", "SegmentStore/Upload", "Trust/Renew"):
         assert call(controller(site), pem, rpc).status == DENIED, rpc
+    label = field(1, "gpu") + field(2, "yes")
+    register = field(1, 150) + field(2, 1) + field(3, "127.0.0.1:1") + field(4, 1024) + field(6, label)
+    rejected = call(controller(site), pem, "WorkerRegistry/Session", field(1, register))
+    assert rejected.status == DENIED and "hearth label 150 gpu=yes" in rejected.message, rejected.message
 
 
 def test_an_operator_is_revoked_alone(site, tmp_path):

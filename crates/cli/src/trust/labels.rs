@@ -37,7 +37,7 @@ pub(crate) async fn run(args: LabelArgs) -> anyhow::Result<()> {
 }
 
 /// Sets the labels with which a worker may register next.
-pub(crate) async fn approve(at: &MembersArgs, worker: u64, labels: Labels) -> anyhow::Result<()> {
+async fn approve(at: &MembersArgs, worker: u64, labels: Labels) -> anyhow::Result<()> {
     let (addr, channel) = members::find(at).await?;
     let request = pb::ApproveLabelsRequest {
         worker,

@@ -97,8 +97,14 @@ pub(crate) fn controller(
         issuer: issuer(args, cluster),
         ..hearth_controller::IamOptions::default()
     };
+    // The user of `hearth up` is the operator, so its workers need no `hearth label`.
+    let mut labels = BTreeMap::new();
+    for own in cluster.nodes.iter().filter(|n| n.role == Role::Worker) {
+        labels.insert(own.id.to_string(), worker(args, cluster, own)?.all_labels());
+    }
     let options = hearth_controller::Options {
         iam,
+        worker_labels: hearth_controller::WorkerLabels(labels),
         accounts: hearth_controller::AccountOptions {
             sandbox: args.sandbox,
             ..hearth_controller::AccountOptions::default()

@@ -4,7 +4,6 @@
 
 mod configs;
 mod keys;
-mod labels;
 mod logs;
 mod plan;
 mod ready;
@@ -102,7 +101,6 @@ pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
     };
     let outcome = tokio::select! {
         outcome = running => outcome,
-        () = labels::run(&args, &cluster), if known => Ok(()),
         () = logs::rotate_periodically(args.data_dir.join(logs::DIR)) => Ok(()),
     };
     storage.shutdown().await;
