@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use hearth_core::ids::AccountId;
+use hearth_core::isolation::may_store_records;
 use hearth_logstore::segment::{FULL_BYTES, Segment, SegmentKind, SegmentRecord};
 use hearth_logstore::{LogStore, NewEventsIter};
 use hearth_node::blocking;
@@ -332,6 +333,8 @@ impl Uploader {
                 }
             }
         }
+        // Records from before a reservation would be rejected. They stay here until it is lifted.
+        jobs.retain(|(account, _)| may_store_records(&self.engine.settings.labels, Some(account)));
         jobs
     }
 

@@ -1,7 +1,7 @@
 //! Authorizes a worker's calls by its assignment. The rules are in `state::assignment`. Callers of
 //! other roles are restricted only by the access table, and without TLS no caller is known.
 
-use hearth_core::ids::{Digest, NodeId};
+use hearth_core::ids::{AccountId, Digest, NodeId};
 use hearth_core::vpc::InterfaceSpec;
 use hearth_node::net::{Caller, Peer};
 use hearth_node::tls::NodeRole;
@@ -21,9 +21,11 @@ pub(crate) fn calling_worker<T>(request: &Request<T>) -> Option<NodeId> {
 /// The thing that a worker asks for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum WorkerAccess<'a> {
-    /// Uploads, and the rules of log groups. Gateways store the records of any account on any
-    /// worker, so every registered worker needs them.
-    Records,
+    /// The rules of log groups. A worker needs them for all logs on its disk, also for those from
+    /// before it was reserved.
+    LogGroups,
+    /// An upload of an account's logs, metrics or usage.
+    Upload(&'a AccountId),
     Blob(Digest),
     Interface(&'a InterfaceSpec),
 }
@@ -33,7 +35,8 @@ impl WorkerAccess<'_> {
         let assignment = machine.state().assignment(worker);
         let mut versions = machine.versions();
         match self {
-            Self::Records => assignment.is_some(),
+            Self::LogGroups => assignment.is_some(),
+            Self::Upload(account) => assignment.is_some_and(|own| own.allows_records(account)),
             Self::Blob(digest) => {
                 assignment.is_some_and(|own| versions.any(|(f, v)| own.allows_code(f, v, digest)))
                     || machine.state().is_runtime_part(digest)
@@ -45,7 +48,8 @@ impl WorkerAccess<'_> {
 
     fn denial(self) -> &'static str {
         match self {
-            Self::Records => "is not registered",
+            Self::LogGroups => "is not registered",
+            Self::Upload(_) => "is not registered, or is reserved for other accounts",
             Self::Blob(_) => "runs no function with this code",
             Self::Interface(_) => "runs no function in these subnets and security groups",
         }

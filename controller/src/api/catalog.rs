@@ -158,7 +158,7 @@ impl Catalog for CatalogService {
         request: Request<pb::LogGroupsRequest>,
     ) -> Result<Response<pb::LogGroupsReply>, Status> {
         let worker = calling_worker(&request);
-        authorize(&self.consensus, worker, WorkerAccess::Records).await?;
+        authorize(&self.consensus, worker, WorkerAccess::LogGroups).await?;
         let keys = log_groups::keys(request.into_inner())?;
         let rules = |m: &ReplicatedState| log_groups::rules(m.state(), &keys);
         Ok(Response::new(self.consensus.read(rules)))

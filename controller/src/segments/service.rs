@@ -130,9 +130,14 @@ impl segment_store_server::SegmentStore for SegmentService {
         request: Request<pb::UploadSegmentRequest>,
     ) -> Result<Response<pb::UploadSegmentReply>, Status> {
         let worker = calling_worker(&request);
-        authorize(&self.store.consensus, worker, WorkerAccess::Records).await?;
         let request = request.into_inner();
         let account = account(&request.account)?;
+        authorize(
+            &self.store.consensus,
+            worker,
+            WorkerAccess::Upload(&account),
+        )
+        .await?;
         let mut kinds = SegmentKind::ALL.into_iter();
         let kind = kinds.find(|kind| kind.name() == request.kind);
         let kind = kind.ok_or_else(|| Status::invalid_argument("unknown kind of segment"))?;

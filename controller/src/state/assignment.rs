@@ -5,6 +5,7 @@ use std::borrow::Cow;
 
 use hearth_core::function::{Function, FunctionVersion};
 use hearth_core::ids::{AccountId, Digest, NodeId};
+use hearth_core::isolation::may_store_records;
 use hearth_core::provider::{Labels, WorkerPlacement};
 use hearth_core::runtime::RuntimeArchive;
 use hearth_core::store::{DocumentQuery, DocumentType as _, KeyPrefix};
@@ -26,9 +27,14 @@ pub(crate) fn versions(function: &Function) -> impl Iterator<Item = &FunctionVer
 }
 
 impl Assignment {
-    /// Whether a version may run on the worker. All other rules here follow from this one.
+    /// Whether a version may run on the worker. The rules about functions follow from this one.
     fn allows(&self, function: &Function, version: &FunctionVersion) -> bool {
         WorkerPlacement::allows(Some(&function.placement(version)), &self.labels)
+    }
+
+    /// Whether the worker may upload logs, metrics and usage of the account.
+    pub(crate) fn allows_records(&self, account: &AccountId) -> bool {
+        may_store_records(&self.labels, Some(account))
     }
 
     /// Whether any version of the function may run on the worker.

@@ -111,6 +111,17 @@ pub fn accepts(labels: &Labels, account: Option<&PlacedAccount>) -> bool {
     }
 }
 
+/// Whether a worker with these labels may store and report logs, metrics and usage of the account.
+/// `None` stands for all accounts. The rule does not depend on functions, which may be deleted or
+/// moved before their records are uploaded.
+pub fn may_store_records(labels: &Labels, account: Option<&AccountId>) -> bool {
+    labels.get(RESERVED_LABEL).is_none_or(|ids| {
+        account.is_some_and(|own| {
+            ids.split(',').any(|id| id == own.as_str()) || *own == AccountId::platform()
+        })
+    })
+}
+
 /// Whether the label that reserves a worker is absent, or has only account ids.
 pub fn is_valid_reservation(labels: &Labels) -> bool {
     let ids = labels.get(RESERVED_LABEL);
@@ -120,6 +131,23 @@ pub fn is_valid_reservation(labels: &Labels) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reserved_worker_stores_only_records_of_its_accounts_and_the_platform() {
+        let own: AccountId = "111111111111".parse().unwrap();
+        let other: AccountId = "222222222222".parse().unwrap();
+        let platform = AccountId::platform();
+        let reserved = Labels::from([(RESERVED_LABEL.to_owned(), format!("333333333333,{own}"))]);
+        for (account, expected) in [
+            (Some(&own), true),
+            (Some(&platform), true),
+            (Some(&other), false),
+            (None, false),
+        ] {
+            assert_eq!(may_store_records(&reserved, account), expected);
+            assert!(may_store_records(&Labels::new(), account));
+        }
+    }
 
     #[test]
     fn a_request_can_only_raise_the_minimum() {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use hearth_cloudwatch::{Client, QueryKind, query_all, with_deadline, workers};
+use hearth_cloudwatch::{Client, QueryKind, may_store, query_all, with_deadline, workers};
 use hearth_core::ids::NodeId;
 use hearth_core::usage::{Query, UsageRecord, merge};
 use hearth_kit::{BackgroundTaskFuture, Context, Error, UsageBuffer};
@@ -24,34 +24,40 @@ const PART: usize = 5_000;
 /// Writes the usage that this gateway has counted. Returns whether workers have all of it now. The
 /// rest is kept for the next time.
 pub async fn write(cx: &Context) -> bool {
-    let workers = workers(cx).unwrap_or_default();
     let unbilled: &UsageBuffer = cx.part();
-    let mut is_written = true;
-    for part in unbilled.take().chunks(PART) {
-        // After one batch fails, put the remaining batches back without sending them, to avoid
-        // waiting for the same unresponsive workers again.
-        is_written = is_written && send(cx, &workers, part).await;
-        if !is_written {
-            part.iter().for_each(|used| unbilled.add(used.clone()));
+    let mut pending = unbilled.take();
+    for (id, mut client) in workers(cx).unwrap_or_default() {
+        let is_allowed = |used: &UsageRecord| may_store(cx, id, Some(&used.account));
+        let (allowed, rest): (Vec<_>, Vec<_>) = pending.into_iter().partition(is_allowed);
+        pending = rest;
+        let mut is_responding = true;
+        for part in allowed.chunks(PART) {
+            // After one batch fails, do not wait for the same unresponsive worker again.
+            is_responding = is_responding && send(cx, id, &mut client, part).await;
+            if !is_responding {
+                pending.extend_from_slice(part);
+            }
         }
     }
-    is_written
+    if pending.is_empty() {
+        return true;
+    }
+    warn!("no worker takes some usage of this gateway: it is lost if the gateway ends now");
+    for used in pending {
+        unbilled.add(used);
+    }
+    false
 }
 
-/// Sends usage to the first worker that accepts it.
-async fn send(cx: &Context, workers: &[(NodeId, Client)], part: &[UsageRecord]) -> bool {
+/// Sends usage to a worker, and returns whether the worker accepted it.
+async fn send(cx: &Context, worker: NodeId, client: &mut Client, part: &[UsageRecord]) -> bool {
     // Usage always serializes to JSON.
     let used = serde_json::to_vec(part).unwrap_or_default();
     let request = pb::AddUsageRequest { used: used.into() };
-    for (id, client) in workers {
-        let mut client = client.clone();
-        match with_deadline(cx, client.add_usage(request.clone())).await {
-            Ok(_) => return true,
-            Err(status) => debug!(worker = %id, %status, "a worker took no usage"),
-        }
-    }
-    warn!("no worker takes the usage of this gateway: it is lost if the gateway ends now");
-    false
+    let response = with_deadline(cx, client.add_usage(request)).await;
+    let response =
+        response.inspect_err(|status| debug!(%worker, %status, "a worker took no usage"));
+    response.is_ok()
 }
 
 /// Periodically writes this gateway's usage.
@@ -74,7 +80,8 @@ pub(crate) async fn read(cx: &Context, query: &Query) -> Result<(Vec<UsageRecord
     // Usage that is still buffered locally is left out. A worker may be receiving it right now, and
     // it would then count twice.
     let is_written = workers(cx).is_none() || write(cx).await;
-    let Some(all) = query_all::<UsageRecord>(cx, QueryKind::Usage, query).await? else {
+    let account = query.account.as_ref();
+    let Some(all) = query_all::<UsageRecord>(cx, account, QueryKind::Usage, query).await? else {
         return Ok((query.select(cx.part::<UsageBuffer>().all()), true));
     };
     if all.is_too_large {

@@ -41,7 +41,7 @@ use hearth_aws_protocol::Timestamp;
 use hearth_aws_protocol::model::Model;
 use hearth_kit::{ArnScope, Error, Service};
 use serde_json::{Map, Value};
-pub use store::{Client, QueryKind, Responses, query_all, with_deadline, workers};
+pub use store::{Client, QueryKind, Responses, may_store, query_all, with_deadline, workers};
 
 use crate::model::codes;
 

@@ -10,7 +10,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::{Either, join_all, select};
-use hearth_core::ids::NodeId;
+use hearth_core::ids::{AccountId, NodeId};
 use hearth_core::metrics::{self, Metric, MetricListQuery, MetricRow, Point, Query};
 use hearth_kit::{BackgroundTaskFuture, Context, Counters, Error};
 use hearth_logs::{LogReaders, SegmentClient, segments_unavailable};
@@ -47,6 +47,12 @@ pub fn workers(cx: &Context) -> Option<Vec<(NodeId, Client)>> {
     Some(clients.collect())
 }
 
+/// Whether a worker may get the account's values and report them. `None` stands for all accounts.
+pub fn may_store(cx: &Context, worker: NodeId, account: Option<&AccountId>) -> bool {
+    let readers = cx.platform.parts().get::<LogReaders>();
+    readers.is_some_and(|readers| readers.may_store(worker, account))
+}
+
 /// Waits for a response until the deadline.
 ///
 /// # Errors
@@ -79,6 +85,7 @@ pub(crate) async fn add(cx: &Context, points: &[Point]) -> Result<(), Error> {
         });
         return Ok(());
     };
+    workers.retain(|(id, _)| may_store(cx, *id, Some(cx.account())));
     let namespace = points.first().map(|point| &point.metric.namespace);
     let rank = |id: NodeId| {
         let mut hasher = DefaultHasher::new();
@@ -237,18 +244,23 @@ async fn query_segments<T: DeserializeOwned>(
 }
 
 /// Queries the workers, and then the segments of all workers that did not respond or no longer
-/// exist. Returns `None` if the node has no workers at all.
+/// exist. Returns `None` if the node has no workers at all. `account` is the one that the query is
+/// about, or `None` for all accounts.
 ///
 /// # Errors
 /// The segments cannot be read, or too many of their records match.
 pub async fn query_all<T: DeserializeOwned>(
     cx: &Context,
+    account: Option<&AccountId>,
     kind: QueryKind,
     query: &impl Serialize,
 ) -> Result<Option<Responses<T>>, Error> {
-    let Some((readers, workers)) = cx.platform.parts().get::<LogReaders>().zip(workers(cx)) else {
+    let Some((readers, mut workers)) = cx.platform.parts().get::<LogReaders>().zip(workers(cx))
+    else {
         return Ok(None);
     };
+    // The uploaded segments stand in for the other workers.
+    workers.retain(|(id, _)| readers.may_store(*id, account));
     let mut request = pb::SegmentQuery {
         account: cx.account().to_string(),
         query: written(query).into(),
@@ -256,7 +268,7 @@ pub async fn query_all<T: DeserializeOwned>(
     };
     let mut all = Responses {
         found: Vec::new(),
-        is_complete: readers.covers_all_workers(workers.len()),
+        is_complete: readers.covers_all_workers(account, workers.len()),
         is_too_large: false,
     };
     let requests = workers.into_iter().map(|(id, client)| {
@@ -297,7 +309,9 @@ pub async fn query_all<T: DeserializeOwned>(
 pub(crate) async fn read(cx: &Context, query: &Query) -> Result<(Vec<MetricRow>, bool), Error> {
     let counters = cx.part::<Counters>();
     let local = counters.with(|table| table.read(cx.account(), query));
-    let Some(all) = query_all::<MetricRow>(cx, QueryKind::Values, query).await? else {
+    let Some(all) =
+        query_all::<MetricRow>(cx, Some(cx.account()), QueryKind::Values, query).await?
+    else {
         return Ok((local, true));
     };
     let rows = metrics::merge(all.found.into_iter().chain(local));
@@ -308,7 +322,9 @@ pub(crate) async fn read(cx: &Context, query: &Query) -> Result<(Vec<MetricRow>,
 pub(crate) async fn list(cx: &Context, listing: &MetricListQuery) -> Result<Vec<Metric>, Error> {
     let counters = cx.part::<Counters>();
     let local = counters.with(|table| table.list(cx.account(), listing));
-    let Some(all) = query_all::<Metric>(cx, QueryKind::Listing, listing).await? else {
+    let Some(all) =
+        query_all::<Metric>(cx, Some(cx.account()), QueryKind::Listing, listing).await?
+    else {
         return Ok(local);
     };
     let found = all.found.into_iter().chain(local);

@@ -271,7 +271,7 @@ async fn round(
         after: 0,
         since_ms: filters.since_ms().max(day_ago_ms),
     };
-    let (mut readers, mut count) = (readers.readers().into_iter(), 0);
+    let (mut readers, mut count) = (readers.readers(cx.account()).into_iter(), 0);
     while readers.len() > 0 {
         let some = readers.by_ref().take(WORKERS_AT_ONCE);
         let reading = some.map(|reader| {

@@ -213,7 +213,7 @@ impl TailSession {
 
     /// Opens streams to workers that are new or have reconnected.
     fn listen_to_new(&mut self) {
-        for reader in workers(&self.cx).readers() {
+        for reader in workers(&self.cx).readers(self.cx.account()) {
             if self.responders.insert(reader.id) {
                 let request = pb::TailLogEventsRequest {
                     account: self.cx.account().to_string(),

@@ -210,7 +210,7 @@ pub(super) async fn read(
         return Ok(found);
     }
     let opening = readers
-        .readers()
+        .readers(selection.account)
         .into_iter()
         .map(|reader| WorkerEvents::open(reader, request.clone()));
     let segments = WorkerEvents::open_segments(readers, &request);

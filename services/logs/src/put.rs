@@ -291,7 +291,7 @@ pub(super) async fn put(
 /// Has one worker store the events. A stream prefers the same worker each time, and falls back to
 /// the others in a stream-specific order.
 async fn append(cx: &Context, mut request: pb::AppendLogEventsRequest) -> Result<(), ApiError> {
-    let mut readers = workers(cx).readers();
+    let mut readers = workers(cx).readers(cx.account());
     let rank = |id: NodeId| {
         let mut hasher = DefaultHasher::new();
         (&request.account, &request.group, &request.stream, id.0).hash(&mut hasher);

@@ -180,22 +180,35 @@ impl LogReaders {
             deleted: Vec::new(),
         };
         let _permit = self.permit(account).await?;
-        Ok(self.worker_groups(&request).await.found)
+        Ok(self.worker_groups(account, &request).await.found)
     }
 
     async fn worker_groups(
         &self,
+        account: &AccountId,
         request: &pb::ListLogGroupsRequest,
     ) -> WorkerListing<WorkerLogGroup> {
         let query = |mut client: Client| {
             let request = request.clone();
             async move { client.list_groups(request).await }.boxed()
         };
-        self.list(query, with_clock).await.map(group_entry)
+        self.list(account, query, with_clock).await.map(group_entry)
     }
 
-    /// Returns the connected workers.
-    pub(super) fn readers(&self) -> Vec<WorkerReader> {
+    /// Returns the connected workers that may store the account's records.
+    pub(super) fn readers(&self, account: &AccountId) -> Vec<WorkerReader> {
+        let mut readers = self.all_readers();
+        readers.retain(|reader| self.may_store(reader.id, Some(account)));
+        readers
+    }
+
+    /// Whether a worker may get the account's records, and may respond to queries about them.
+    /// `None` stands for all accounts.
+    pub fn may_store(&self, worker: NodeId, account: Option<&AccountId>) -> bool {
+        self.invoker.may_store_records(worker, account)
+    }
+
+    fn all_readers(&self) -> Vec<WorkerReader> {
         let channels = self.channels().into_iter();
         let readers = channels.map(|(id, channel)| WorkerReader {
             id,
@@ -204,10 +217,12 @@ impl LogReaders {
         readers.collect()
     }
 
-    /// Whether `connected`, the number of connected workers, accounts for every worker of the
-    /// cluster.
-    pub fn covers_all_workers(&self, connected: usize) -> bool {
-        self.invoker.knows_all_workers() && connected >= self.invoker.addresses().len()
+    /// Whether `connected`, the number of connected workers, accounts for every worker that may
+    /// store the account's records.
+    pub fn covers_all_workers(&self, account: Option<&AccountId>, connected: usize) -> bool {
+        let workers = self.invoker.addresses().into_iter();
+        let expected = workers.filter(|(id, _)| self.may_store(*id, account));
+        self.invoker.knows_all_workers() && connected >= expected.count()
     }
 
     /// Returns the channels to the connected workers.
@@ -262,7 +277,7 @@ impl LogReaders {
         };
         let _permit = self.permit(account).await?;
         let stored = self.list_stored(stored, with_clock);
-        let (mut listed, stored) = join(self.worker_groups(&request), stored).await;
+        let (mut listed, stored) = join(self.worker_groups(account, &request), stored).await;
         // Most events are both on a worker and in a segment, so only the difference counts.
         let mut on_workers: HashMap<GroupName, u64> = HashMap::new();
         for group in &listed.found {
@@ -312,7 +327,7 @@ impl LogReaders {
         let entries = |part: pb::LogStreamsPart| part.streams;
         let _permit = self.permit(account).await?;
         let stored = self.list_stored(stored, entries);
-        let (mut listed, stored) = join(self.list(query, entries), stored).await;
+        let (mut listed, stored) = join(self.list(account, query, entries), stored).await;
         listed.extend(stored);
         Ok(listed.map(stream))
     }
@@ -344,11 +359,12 @@ impl LogReaders {
     /// Returns the entries of all workers' responses.
     async fn list<P, T>(
         &self,
+        account: &AccountId,
         query: impl Fn(Client) -> PendingResponse<P>,
         entries: fn(P) -> Vec<T>,
     ) -> WorkerListing<T> {
-        let readers = self.readers();
-        let is_missed = !self.covers_all_workers(readers.len());
+        let readers = self.readers(account);
+        let is_missed = !self.covers_all_workers(Some(account), readers.len());
         let lists = readers
             .into_iter()
             .map(|reader| list_of(reader.id, query(reader.client), entries));
@@ -393,7 +409,8 @@ impl LogReaders {
             name: name.to_string(),
             deleted_ms: at.0,
         };
-        let deleting = self.readers().into_iter();
+        // A reserved worker may have events from before its reservation.
+        let deleting = self.all_readers().into_iter();
         join_all(deleting.map(|reader| delete_at(reader, request.clone()))).await;
     }
 }

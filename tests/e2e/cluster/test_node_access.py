@@ -109,7 +109,7 @@ def call(node, pem, rpc, message=b""):
 @pytest.fixture(scope="module")
 def site(tmp_path_factory):
     """Worker 101 may run the function `private`, and worker 102 may not."""
-    extra = ["--worker-label", "101:gpu=yes"]
+    extra = ["--worker-label", "101:gpu=yes", "--worker-label", "101:reserved-for=000000000000"]
     cluster = Cluster(tmp_path_factory.mktemp("access"), controllers=1, workers=2, gateways=1, extra=extra).start()
     try:
         client = cluster.client()
@@ -203,12 +203,21 @@ def test_a_worker_that_is_not_registered_gets_nothing(site, tmp_path):
     with stream.socket:
         assert b"private" not in read_further_updates(stream)
     assert get_code(site, pem).status == DENIED
-    for rpc in ("Catalog/LogGroups", "SegmentStore/Upload", "Trust/Renew"):
+    for rpc in ("Catalog/LogGroups", "Trust/Renew"):
         assert call(controller(site), pem, rpc).status == DENIED, rpc
+    assert call(controller(site), pem, "SegmentStore/Upload", field(1, "000000000000")).status == DENIED
     label = field(1, "gpu") + field(2, "yes")
     register = field(1, 150) + field(2, 1) + field(3, "127.0.0.1:1") + field(4, 1024) + field(6, label)
     rejected = call(controller(site), pem, "WorkerRegistry/Session", field(1, register))
     assert rejected.status == DENIED and "hearth label 150 gpu=yes" in rejected.message, rejected.message
+
+
+def test_a_reserved_worker_uploads_only_for_its_accounts(site):
+    def upload(account):
+        return call(controller(site), certificate(site, 101), "SegmentStore/Upload", field(1, account))
+
+    assert "unknown kind of segment" in upload("000000000000").message
+    assert "reserved for other accounts" in upload("111111111111").message
 
 
 def test_an_operator_is_revoked_alone(site, tmp_path):

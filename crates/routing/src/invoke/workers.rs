@@ -4,7 +4,8 @@
 use std::collections::HashSet;
 use std::sync::{Arc, PoisonError};
 
-use hearth_core::ids::{Incarnation, NodeId, VersionKey};
+use hearth_core::ids::{AccountId, Incarnation, NodeId, VersionKey};
+use hearth_core::isolation::may_store_records;
 use hearth_core::provider::Labels;
 use hearth_core::worker_health::WorkerHealth;
 
@@ -31,6 +32,12 @@ impl Invoker {
             (worker.id, is_connected.then(|| worker.addr.clone()))
         };
         workers.iter().map(address).collect()
+    }
+
+    /// Whether a known worker may store records of the account. `None` stands for all accounts.
+    pub fn may_store_records(&self, id: NodeId, account: Option<&AccountId>) -> bool {
+        let worker = self.worker(id);
+        worker.is_some_and(|worker| may_store_records(&worker.labels, account))
     }
 
     /// Whether the known workers are all workers of the cluster. A gateway that has just started

@@ -29,7 +29,7 @@ pub(crate) async fn work(cx: Context) {
     loop {
         buffer.wait().await;
         // Without workers, the records stay in the buffer: they explain why invocations failed.
-        while workers(&cx).readers().is_empty() {
+        while workers(&cx).channels().is_empty() {
             cx.platform.wait(PAUSE).await;
         }
         flush(&cx).await;
@@ -54,7 +54,7 @@ async fn store(cx: &Context, account: AccountId, records: Vec<BufferedRecord>) {
     if owner.is_some_and(|owner| owner.state.is_deleted()) {
         return;
     }
-    let (mut readers, gateway) = (workers(cx).readers(), cx.platform.address());
+    let (mut readers, gateway) = (workers(cx).readers(&account), cx.platform.address());
     readers.sort_by_key(|reader| {
         let mut hasher = DefaultHasher::new();
         (&account, &gateway, reader.id.0).hash(&mut hasher);
