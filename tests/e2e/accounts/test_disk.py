@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from support.accounts import create_account
-from support.harness import Cluster, create, hearth, invoke, until, zipped
+from support.harness import Cluster, active, create, hearth, invoke, until, zipped
 from support.metrics import metric
 from support.principals import error_of
 
@@ -19,15 +19,13 @@ MIB = 1 << 20
 # The time for which unreferenced code stays on the disk.
 GRACE_S = 15
 WRITE = """
-import os, time
+import os
 
-def handler(event, context):
-    mib, pause_s = event if isinstance(event, list) else (event, 0)
+def handler(mib, context):
     # The file is overwritten in place, so that repeated calls take no further space.
     with open(os.open("/tmp/file", os.O_CREAT | os.O_WRONLY), "wb", buffering=0) as file:
         for _ in range(mib):
             file.write(b"x" * (1 << 20))
-            time.sleep(pause_s)
     return mib
 """
 
@@ -70,17 +68,21 @@ def assert_works(account):
     account.client("ssm").put_parameter(Name="p", Value="v", Type="String", Overwrite=True)
 
 
-def test_functions_that_fill_tmp_are_terminated(cluster, red, blue):
+def test_functions_that_fill_tmp_leave_room_for_other_accounts(cluster, red, blue):
     assert_works(blue)
     with ThreadPoolExecutor(6) as pool:
-        # Together at most 200 MiB a second, at which the last fifth of this disk lasts half a second.
-        calls = [pool.submit(invoke, red.functions, "write", [480, 0.03]) for _ in range(6)]
+        calls = [pool.submit(invoke, red.functions, "write", 480) for _ in range(6)]
         while not all(call.done() for call in calls):
             assert_works(blue)
-    assert {call.result()[1]["errorType"] for call in calls} == {"Sandbox.DiskShareExceeded"}
-    assert invoke(red.functions, "write", 100)[1] == 100
-    # A new configuration replaces the sandbox, which frees its /tmp.
+    # A writer either reaches its ceiling, or is terminated at its account's share.
+    for call in calls:
+        error = call.result()[1]
+        assert error["errorType"] == "Sandbox.DiskShareExceeded" or "No space left" in error["errorMessage"], error
+    # A new configuration replaces the sandboxes, which frees their /tmp.
     red.functions.update_function_configuration(FunctionName="write", Timeout=61)
+    until(lambda: invoke(red.functions, "write", 100)[1] == 100, "red has room in /tmp again")
+    active(red.functions, "write")
+    red.functions.update_function_configuration(FunctionName="write", Timeout=62)
     assert_works(red)
 
 

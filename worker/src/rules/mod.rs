@@ -12,5 +12,6 @@ pub(crate) mod report;
 pub(crate) mod sandbox;
 pub(crate) mod scaling;
 pub(crate) mod scratch;
+pub(crate) mod scratch_ceiling;
 pub(crate) mod starts;
 pub(crate) mod telemetry;

@@ -46,7 +46,7 @@ impl Leftover {
     fn remove(&self) -> io::Result<()> {
         match self {
             Self::Group(group) => group.remove(),
-            Self::Scratch { mount, .. } => mount.discard(),
+            Self::Scratch { mount, .. } => mount.image.discard(),
         }
     }
 }
@@ -157,8 +157,9 @@ impl OwnedScratch {
 impl Drop for OwnedScratch {
     fn drop(&mut self) {
         if let Some(mount) = self.scratch.take() {
+            mount.ceiling.on_frozen();
             // An image that cannot be measured counts as used space until it is removed.
-            let bytes = mount.written_bytes().unwrap_or(0);
+            let bytes = mount.image.written_bytes().unwrap_or(0);
             let total = Arc::clone(&self.cleaner.pending_bytes);
             total.fetch_add(bytes, Ordering::Relaxed);
             let _space = PendingSpace { total, bytes };

@@ -101,6 +101,10 @@ impl Sandbox {
         self.group.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn scratch(&self) -> MutexGuard<'_, Option<OwnedScratch>> {
+        self.scratch.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Runs `action` on the group. Returns `default` if there is no group.
     fn with_group<T>(&self, default: T, action: impl FnOnce(&dyn Cgroup) -> T) -> T {
         self.group()
@@ -144,12 +148,7 @@ impl Sandbox {
     /// Records that every process of the sandbox has exited, and releases its `/tmp` disk image.
     /// Returns its cgroup, which is removed once the caller drops it.
     pub(in crate::sandbox) fn on_exit(&self, end: Option<ProgramExit>) -> Option<OwnedGroup> {
-        drop(
-            self.scratch
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .take(),
-        );
+        drop(self.scratch().take());
         let owned = self.group().take();
         let group = owned.as_ref().map(OwnedGroup::group);
         let was_out_of_memory = group.is_some_and(Cgroup::was_out_of_memory);
@@ -213,6 +212,22 @@ impl LinuxControl {
         user_namespace_of_pidfd(init.ok_or(io::ErrorKind::NotFound)?)
     }
 
+    /// Records that the sandbox writes nothing for now, so that others can have its room in `/tmp`.
+    pub(super) fn suspend_scratch(&self) {
+        if let Some(owned) = &*self.0.scratch() {
+            owned.scratch().ceiling.on_frozen();
+        }
+    }
+
+    /// Gives room in `/tmp` to a sandbox that is about to run.
+    pub(super) fn resume_scratch(&self) {
+        if let Some(owned) = &*self.0.scratch()
+            && let Err(error) = owned.scratch().ceiling.on_running()
+        {
+            tracing::warn!(%error, "the ceiling of a sandbox's /tmp cannot be raised");
+        }
+    }
+
     /// Applies the limits of the function that takes over a prepared sandbox. `before` are the
     /// limits that the sandbox was created with.
     pub(super) fn set_limits(&self, limits: Limits, before: Limits) -> io::Result<()> {
@@ -263,11 +278,7 @@ impl SandboxControl for LinuxControl {
     }
 
     fn scratch_usage(&self) -> Option<crate::sandbox::driver::ScratchUsage> {
-        let owned = self
-            .0
-            .scratch
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let owned = self.0.scratch();
         let usage = owned.as_ref()?.scratch().usage();
         usage
             .inspect_err(|error| tracing::warn!(%error, "a sandbox's /tmp cannot be measured"))
@@ -275,10 +286,16 @@ impl SandboxControl for LinuxControl {
     }
 
     fn freeze(&self) -> io::Result<()> {
-        self.0.with_group(Ok(()), |group| group.set_frozen(true))
+        // A sandbox without a cgroup continues to run, so it keeps its room.
+        let freeze = |group: &dyn Cgroup| group.set_frozen(true).map(|()| true);
+        if self.0.with_group(Ok(false), freeze)? {
+            self.suspend_scratch();
+        }
+        Ok(())
     }
 
     fn thaw(&self) -> io::Result<()> {
+        self.resume_scratch();
         self.0.with_group(Ok(()), |group| group.set_frozen(false))
     }
 

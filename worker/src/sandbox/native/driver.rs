@@ -432,6 +432,7 @@ impl Driver for NativeDriver {
     fn scratch_space(&self) -> Option<DiskSpace> {
         let directory = self.config.scratch_dir.as_ref()?;
         // The space of exited sandboxes counts as free, so that no other is terminated for it.
+        // No sandbox can write into that space yet, because it stays granted until it is free.
         let pending_bytes = self
             .parts()
             .map_or(0, |parts| parts.cleaner.pending_bytes());

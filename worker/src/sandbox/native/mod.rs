@@ -12,6 +12,7 @@
 //! inside. For kill, freeze and limits the worker calls the kernel directly.
 
 mod access;
+mod ceiling;
 pub mod cgroup;
 pub(in crate::sandbox) mod cleaner;
 mod client;

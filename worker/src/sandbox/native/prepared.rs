@@ -90,6 +90,7 @@ impl NativeDriver {
         descriptors.extend(entrances.chain(&mount).chain([&inside]).map(AsFd::as_fd));
         let sandbox = Sandbox::new(group, scratch);
         let control = client.start(request, &descriptors, sandbox, slot).await?;
+        control.suspend_scratch();
         let users = control
             .user_namespace()
             .map_err(setup("open a user namespace"))?;
@@ -136,6 +137,7 @@ impl PreparedSandbox for NativePreparedSandbox {
         self.control
             .set_limits(limits(&spec), self.limits)
             .map_err(setup("set limits"))?;
+        self.control.resume_scratch();
         let trees = request.mounts.iter().map(|mount| clone(mount, &self.users));
         let trees: Vec<OwnedFd> = trees
             .collect::<Result<_, _>>()

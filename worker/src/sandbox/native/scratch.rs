@@ -21,6 +21,7 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statvfs::fstatvfs;
 use nix::unistd::{Whence, lseek};
 
+use super::ceiling::{Ceiling, Ceilings};
 use super::prebuilt::PrebuiltPool;
 use crate::sandbox::driver::ScratchUsage;
 use crate::sandbox::sys;
@@ -44,7 +45,8 @@ const LOOP_ATTEMPTS: u32 = 32;
 #[derive(Debug)]
 pub(in crate::sandbox) struct ScratchPool {
     builder: Arc<ImageBuilder>,
-    common: PrebuiltPool<ScratchMount>,
+    common: PrebuiltPool<ScratchImage>,
+    ceilings: Ceilings,
 }
 
 impl ScratchPool {
@@ -55,7 +57,12 @@ impl ScratchPool {
         drop(builder.create(COMMON_MIB)?);
         let shared = Arc::clone(&builder);
         let common = PrebuiltPool::start("scratch", size, move || shared.create(COMMON_MIB))?;
-        Ok(Self { builder, common })
+        let ceilings = Ceilings::start(directory)?;
+        Ok(Self {
+            builder,
+            common,
+            ceilings,
+        })
     }
 
     /// Returns a file system of this size for `/tmp`. Every user can write there. It belongs to
@@ -65,7 +72,7 @@ impl ScratchPool {
         size_mib: u32,
         uid_base: u32,
     ) -> io::Result<ScratchMount> {
-        let scratch = if size_mib == COMMON_MIB {
+        let image = if size_mib == COMMON_MIB {
             self.common.take().await?
         } else {
             let builder = Arc::clone(&self.builder);
@@ -73,8 +80,10 @@ impl ScratchPool {
                 .await
                 .map_err(io::Error::other)??
         };
-        chown(scratch.path(), Some(uid_base), Some(uid_base))?;
-        Ok(scratch)
+        chown(image.path(), Some(uid_base), Some(uid_base))?;
+        let image = Arc::new(image);
+        let ceiling = self.ceilings.add(Arc::clone(&image))?;
+        Ok(ScratchMount { image, ceiling })
     }
 }
 
@@ -115,7 +124,7 @@ impl ImageBuilder {
         })
     }
 
-    fn create(&self, size_mib: u32) -> io::Result<ScratchMount> {
+    fn create(&self, size_mib: u32) -> io::Result<ScratchImage> {
         let serial = self.serial.fetch_add(1, Ordering::Relaxed);
         let path = self.directory.join(format!("{serial}.{EXTENSION}"));
         let file = if size_mib == COMMON_MIB {
@@ -131,14 +140,14 @@ impl ImageBuilder {
         // The loop device's descriptor can be closed, because the mounted file system keeps the
         // device open.
         drop(device);
-        let mut scratch = ScratchMount {
+        let mut scratch = ScratchImage {
             mount,
             image: file,
-            empty: ImageSize::default(),
+            empty_bytes: 0,
         };
         fs::set_permissions(scratch.path(), Permissions::from_mode(0o1777))?;
         fs::remove_dir(scratch.path().join("lost+found"))?;
-        scratch.empty = scratch.size()?;
+        scratch.empty_bytes = scratch.written_bytes()?;
         Ok(scratch)
     }
 }
@@ -228,39 +237,18 @@ fn attach(file: &File) -> io::Result<(File, std::ffi::CString)> {
     Err(last)
 }
 
-/// A detached mount of an empty file system.
+/// The `/tmp` of a sandbox: an image with a ceiling.
 #[derive(Debug)]
 pub(in crate::sandbox) struct ScratchMount {
-    mount: OwnedFd,
-    /// The file behind the loop device.
-    image: File,
-    /// The size before the first use.
-    empty: ImageSize,
-}
-
-/// The size of an image in bytes.
-#[derive(Clone, Copy, Debug, Default)]
-struct ImageSize {
-    /// The used part of its file system. This includes writes that are still in the page cache.
-    files: u64,
-    /// The allocated part of its file. Deleting a file in `/tmp` does not reduce it.
-    allocated: u64,
+    pub(super) image: Arc<ScratchImage>,
+    pub(super) ceiling: Arc<Ceiling>,
 }
 
 impl ScratchMount {
-    fn size(&self) -> io::Result<ImageSize> {
-        let stats = fstatvfs(&self.mount)?;
-        Ok(ImageSize {
-            files: (stats.blocks() - stats.blocks_free()) * stats.fragment_size(),
-            allocated: self.image.metadata()?.blocks() * 512,
-        })
-    }
-
     /// Returns the space that the sandbox's writes take on the worker's disk.
     pub(in crate::sandbox) fn usage(&self) -> io::Result<ScratchUsage> {
-        let size = self.size()?;
-        let files = size.files.saturating_sub(self.empty.files);
-        let allocated = size.allocated.saturating_sub(self.empty.allocated);
+        let files = self.ceiling.used_bytes()?;
+        let allocated = self.image.written_bytes()?;
         Ok(ScratchUsage {
             used_bytes: files.max(allocated),
             pending_bytes: files.saturating_sub(allocated),
@@ -269,18 +257,36 @@ impl ScratchMount {
 
     /// Returns the mount's descriptor, for the spawner.
     pub(in crate::sandbox) fn descriptor(&self) -> BorrowedFd<'_> {
-        self.mount.as_fd()
+        self.image.mount.as_fd()
+    }
+}
+
+/// A detached mount of an empty file system.
+#[derive(Debug)]
+pub(in crate::sandbox) struct ScratchImage {
+    mount: OwnedFd,
+    /// The file behind the loop device.
+    image: File,
+    /// The allocated part of that file before the first use.
+    empty_bytes: u64,
+}
+
+impl ScratchImage {
+    /// Returns the free space of the file system. Writes in the page cache count as used.
+    pub(super) fn free_bytes(&self) -> io::Result<u64> {
+        let stats = fstatvfs(&self.mount)?;
+        Ok(stats.blocks_available() * stats.fragment_size())
     }
 
     /// Returns a path by which this process can reach the root of the detached mount.
-    fn path(&self) -> PathBuf {
+    pub(super) fn path(&self) -> PathBuf {
         format!("/proc/self/fd/{}", self.mount.as_raw_fd()).into()
     }
 
     /// Returns the space that the sandbox's writes have allocated on the worker's disk.
     pub(in crate::sandbox) fn written_bytes(&self) -> io::Result<u64> {
         let allocated = self.image.metadata()?.blocks() * 512;
-        Ok(allocated.saturating_sub(self.empty.allocated))
+        Ok(allocated.saturating_sub(self.empty_bytes))
     }
 
     /// Discards the contents, so that the unmount has nothing to write, and frees their space. The

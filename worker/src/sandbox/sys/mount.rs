@@ -21,6 +21,7 @@ const OPEN_TREE_CLONE: libc::c_uint = 1;
 const FSOPEN_CLOEXEC: libc::c_uint = 1;
 const FSMOUNT_CLOEXEC: libc::c_uint = 1;
 const FSCONFIG_SET_STRING: libc::c_uint = 1;
+const FSCONFIG_SET_FLAG: libc::c_uint = 0;
 const FSCONFIG_CMD_CREATE: libc::c_uint = 6;
 const MOVE_MOUNT_F_EMPTY_PATH: libc::c_uint = 0x4;
 
@@ -142,6 +143,20 @@ fn mount_new(kind: &CStr, source: Option<&CStr>, attributes: u64) -> io::Result<
                 command,
                 key,
                 source.as_ptr(),
+                0,
+            )
+        })?;
+        // The blocks of a deleted file are returned to the device, so a sparse image shrinks.
+        let (command, key) = (FSCONFIG_SET_FLAG, c"discard".as_ptr());
+        let none = std::ptr::null::<libc::c_char>();
+        // SAFETY: FSCONFIG_SET_FLAG takes a NUL-terminated key, which outlives the call, and no value.
+        check(unsafe {
+            libc::syscall(
+                libc::SYS_fsconfig,
+                context.as_raw_fd(),
+                command,
+                key,
+                none,
                 0,
             )
         })?;
