@@ -159,7 +159,10 @@ impl Drop for OwnedScratch {
         if let Some(mount) = self.scratch.take() {
             mount.ceiling.on_frozen();
             // An image that cannot be measured counts as used space until it is removed.
-            let bytes = mount.image.written_bytes().unwrap_or(0);
+            let bytes = mount.image.written_bytes().unwrap_or_else(|error| {
+                tracing::warn!(%error, "the /tmp of an exited sandbox cannot be measured");
+                0
+            });
             let total = Arc::clone(&self.cleaner.pending_bytes);
             total.fetch_add(bytes, Ordering::Relaxed);
             let _space = PendingSpace { total, bytes };
