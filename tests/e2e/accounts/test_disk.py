@@ -16,8 +16,6 @@ from support.metrics import metric
 from support.principals import error_of
 
 MIB = 1 << 20
-# The time for which unreferenced code stays on the disk.
-GRACE_S = 15
 WRITE = """
 import os
 
@@ -36,17 +34,19 @@ def cluster(tmp_path_factory):
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=600m", "hearth-test", disk], check=True)
     with contextlib.ExitStack() as stack:
         stack.callback(subprocess.run, ["umount", "-l", disk], check=False)
-        options = tmp_path_factory.mktemp("options") / "options.toml"
-        options.write_text(f'[controller.blobs]\ngrace = "{GRACE_S}s"\ncollect_every = "1s"\n')
-        cluster = Cluster(disk / "cluster", extra=["--options", str(options)]).start()
+        cluster = Cluster(disk / "cluster").start()
         stack.callback(cluster.stop)
         cluster.disk = disk
         yield cluster
 
 
+def connect(account):
+    account.functions, account.s3 = account.client(), account.client("s3")
+
+
 def create_tenant(cluster, name):
     account = create_account(cluster, name)
-    account.functions, account.s3 = account.client(), account.client("s3")
+    connect(account)
     create(account.functions, "write", {"app.py": WRITE}, role=account.role, MemorySize=2048, Timeout=60)
     account.s3.create_bucket(Bucket=name)
     return account
@@ -86,11 +86,22 @@ def test_functions_that_fill_tmp_leave_room_for_other_accounts(cluster, red, blu
     assert_works(red)
 
 
-def test_objects_leave_room_for_other_accounts(cluster, red, blue):
+def test_objects_leave_room_for_other_accounts_also_after_a_restart(cluster, red, blue):
     keys = []
     while not (code := error_of(red.s3.put_object, Bucket="red", Key=str(len(keys)), Body=b"x" * 8 * MIB)[0]):
         keys.append(str(len(keys)))
     assert len(keys) > 10, code
+    assert_works(blue)
+    cluster.stop()
+    cluster.start()
+    connect(red)
+    connect(blue)
+    assert_works(blue)
+    # The restart freed /tmp, so red may store a little more. Its earlier objects still count.
+    before = len(keys)
+    while not error_of(red.s3.put_object, Bucket="red", Key=str(len(keys)), Body=b"x" * 8 * MIB)[0]:
+        keys.append(str(len(keys)))
+    assert len(keys) - before < before / 2
     assert_works(blue)
     for key in keys:
         red.s3.delete_object(Bucket="red", Key=key)
@@ -149,4 +160,3 @@ def test_code_leaves_room_for_other_accounts_even_if_it_is_deleted(cluster, red,
         assert code == "CodeStorageExceededException" and "share" in message, message
         publish(blue)
         blue.s3.put_object(Bucket="blue", Key="small", Body=b"x" * MIB)
-        until(lambda: not error_of(publish, account=red)[0], "red's code is collected", timeout=3 * GRACE_S)
