@@ -37,6 +37,7 @@ use tracing::{Instrument, debug_span, warn};
 use unpack::UnpackLimits;
 
 use crate::metrics::WorkerMetrics;
+use crate::rules::cache::{CacheItem, next_victim};
 
 /// The staging directory. Its old contents are removed at startup.
 const BUILDING: &str = ".making";
@@ -127,6 +128,8 @@ impl std::fmt::Debug for State {
 struct CacheEntry {
     code: Arc<CodeDir>,
     used: u64,
+    /// The first account that this process needed the tree for.
+    account: Option<AccountId>,
 }
 
 fn disk(path: &Path) -> impl FnOnce(io::Error) -> CodeError {
@@ -199,9 +202,10 @@ impl CodeStore {
         account: &AccountId,
         code: &CodeRef,
     ) -> Result<Arc<CodeDir>, Arc<CodeError>> {
-        let (this, account, wanted) = (Arc::clone(self), account.clone(), code.clone());
-        let fetch = async move { this.fetch_and_unpack(&account, &wanted).await };
-        self.ensure_with(code.digest, code.digest, fetch).await
+        let (this, owner, wanted) = (Arc::clone(self), account.clone(), code.clone());
+        let fetch = async move { this.fetch_and_unpack(&owner, &wanted).await };
+        self.ensure_with(account, code.digest, code.digest, fetch)
+            .await
     }
 
     /// Returns the layers as one tree, or `None` when there are none.
@@ -216,9 +220,11 @@ impl CodeStore {
             return Ok(unpacked.pop());
         }
         let digest = merge::merged_digest(layers);
-        let (this, account) = (Arc::clone(self), account.clone());
-        let merge = async move { this.merge(&account, digest, unpacked).await };
-        self.ensure_with(digest, digest, merge).await.map(Some)
+        let (this, owner) = (Arc::clone(self), account.clone());
+        let merge = async move { this.merge(&owner, digest, unpacked).await };
+        self.ensure_with(account, digest, digest, merge)
+            .await
+            .map(Some)
     }
 
     /// Returns the tree with the cache key `digest`, and runs `build` if it is not cached.
@@ -228,6 +234,7 @@ impl CodeStore {
     /// that input, so that other callers do not get that failure.
     async fn ensure_with(
         self: &Arc<Self>,
+        account: &AccountId,
         digest: Digest,
         work: Digest,
         build: impl Future<Output = Result<Arc<CodeDir>, CodeError>> + Send + 'static,
@@ -235,6 +242,7 @@ impl CodeStore {
         let building = {
             let mut state = self.state();
             if let Some(ready) = state.use_ready(digest) {
+                state.assign(digest, account);
                 self.metrics.cache.hits.inc();
                 return Ok(ready);
             }
@@ -242,7 +250,7 @@ impl CodeStore {
                 self.metrics.cache.misses.inc();
                 let task = tokio::spawn(
                     Arc::clone(self)
-                        .finish_build(work, build)
+                        .finish_build(account.clone(), digest, work, build)
                         .instrument(debug_span!("code_fetch", %digest)),
                 );
                 let joined = async move {
@@ -260,10 +268,13 @@ impl CodeStore {
 
     async fn finish_build(
         self: Arc<Self>,
+        account: AccountId,
+        digest: Digest,
         work: Digest,
         build: impl Future<Output = Result<Arc<CodeDir>, CodeError>>,
     ) -> Result<Arc<CodeDir>, Arc<CodeError>> {
         let result = build.await.map_err(Arc::new);
+        self.state().assign(digest, &account);
         self.state().building.remove(&work);
         self.shrink(0);
         result
@@ -348,7 +359,7 @@ impl CodeStore {
         self.shrink(0);
     }
 
-    /// Evicts unreferenced trees, least recently used first, until the remaining trees plus `extra`
+    /// Evicts unreferenced trees, those of the largest account first, until the rest plus `extra`
     /// bytes fit in the cache. The cache keeps no more than the disk has available besides it.
     fn shrink(&self, extra: u64) {
         let mut evicted = Vec::new();
@@ -358,7 +369,7 @@ impl CodeStore {
             .capacity_bytes
             .min(state.bytes.midpoint(available_bytes));
         while state.bytes.saturating_add(extra) > capacity_bytes {
-            let Some(path) = state.remove_oldest_unused() else {
+            let Some(path) = state.evict_one() else {
                 break;
             };
             evicted.push(path);
@@ -433,20 +444,37 @@ impl State {
         self.uses += 1;
         self.bytes += code.bytes.load(Ordering::Relaxed);
         let used = self.uses;
-        let old = self.ready.insert(digest, CacheEntry { code, used })?;
+        let old = self.ready.insert(
+            digest,
+            CacheEntry {
+                code,
+                used,
+                account: None,
+            },
+        )?;
         self.bytes -= old.code.bytes.load(Ordering::Relaxed);
         Some(old.code.path.clone())
     }
 
-    fn remove_oldest_unused(&mut self) -> Option<PathBuf> {
-        let unused = self
-            .ready
-            .iter()
-            .filter(|(_, e)| Arc::strong_count(&e.code) == 1);
-        let oldest = unused
-            .min_by_key(|(_, e)| e.used)
-            .map(|(digest, _)| *digest)?;
-        let entry = self.ready.remove(&oldest)?;
+    /// Counts a tree for an account, unless it counts for one already.
+    fn assign(&mut self, digest: Digest, account: &AccountId) {
+        if let Some(entry) = self.ready.get_mut(&digest) {
+            entry.account.get_or_insert_with(|| account.clone());
+        }
+    }
+
+    fn evict_one(&mut self) -> Option<PathBuf> {
+        let (mut digests, mut items) = (Vec::new(), Vec::new());
+        for (digest, entry) in &self.ready {
+            digests.push(*digest);
+            items.push(CacheItem {
+                account: entry.account.as_ref(),
+                size: entry.code.bytes.load(Ordering::Relaxed),
+                last_used: (Arc::strong_count(&entry.code) == 1).then_some(entry.used),
+            });
+        }
+        let victim = digests[next_victim(&items)?];
+        let entry = self.ready.remove(&victim)?;
         self.bytes -= entry.code.bytes.load(Ordering::Relaxed);
         Some(entry.code.path.clone())
     }
@@ -632,12 +660,12 @@ mod tests {
         let plain = store.dir.join(code.digest.to_string());
         for _ in 0..2 {
             assert_eq!(store.ensure(&blue(), &code).await.unwrap().path, plain);
-            let evicted = store.state().remove_oldest_unused().unwrap();
+            let evicted = store.state().evict_one().unwrap();
             let new = store.ensure(&blue(), &code).await.unwrap().path.clone();
             assert_ne!(new, plain, "the disk still has the one before");
             remove_all(&store.with_removal_paths(vec![evicted]));
             assert!(new.exists() && !plain.exists());
-            let evicted = store.state().remove_oldest_unused().unwrap();
+            let evicted = store.state().evict_one().unwrap();
             remove_all(&store.with_removal_paths(vec![evicted]));
         }
         // An empty directory may be a valid cached tree, so a rename must not replace it.

@@ -1,6 +1,7 @@
 //! The worker's decision logic. The code here is pure, as `hearth_core` is: it has no IO, no async,
 //! no clock and no randomness.
 
+pub(crate) mod cache;
 pub(crate) mod connections;
 pub(crate) mod cpu_meter;
 pub(crate) mod extensions;

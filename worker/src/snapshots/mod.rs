@@ -26,6 +26,7 @@ use slots::TemplateSlots;
 use self::budget::{MemoryBudget, MemoryReservation};
 use crate::metrics::SnapshotMetrics;
 use crate::options::Options;
+use crate::rules::cache::{CacheItem, next_victim};
 use crate::sandbox::driver::SHARED_MEMORY;
 
 /// The places for decrypted snapshots. The tmpfs with the most free space is used.
@@ -264,10 +265,11 @@ impl SnapshotStore {
         resume: ResumePoint,
     ) -> io::Result<()> {
         let size_mib = plain.size_mib()?;
-        let space = self.reserve(&self.disk, size_mib, |snapshot| {
+        let evict = |snapshot: &Snapshot| {
             snapshot.discard();
             drop(self.take_unwanted(|_| true));
-        })?;
+        };
+        let space = self.reserve(&self.disk, key, size_mib, |_| true, evict)?;
         // A snapshot only saves time, so it must leave as much as it takes.
         hearth_node::disk::DiskBudget::new(&self.disk_dir).check_write(2 * (size_mib << 20))?;
         DirBuilder::new()
@@ -276,7 +278,7 @@ impl SnapshotStore {
             .create(&self.disk_dir)?;
         let path = self.disk_dir.join(self.new_name(key));
         let file = EncryptedFile::write(&plain, path, &self.node_env.random.bytes(32), space)?;
-        plain.space = Some(self.reserve_memory(size_mib)?);
+        plain.space = Some(self.reserve_memory(key, size_mib)?);
         let snapshot = Arc::new(Snapshot {
             resume,
             is_discarded: Arc::default(),
@@ -307,7 +309,7 @@ impl SnapshotStore {
             return Ok(Arc::clone(plain));
         }
         let mut plain = self.create_dir(key)?;
-        plain.space = Some(self.reserve_memory(snapshot.size_mib)?);
+        plain.space = Some(self.reserve_memory(key, snapshot.size_mib)?);
         snapshot
             .file
             .read(&plain)
@@ -332,30 +334,47 @@ impl SnapshotStore {
         Ok(reservation)
     }
 
-    fn reserve_memory(&self, mib: u64) -> io::Result<MemoryReservation> {
-        self.reserve(&self.memory, mib, |snapshot| {
+    fn reserve_memory(&self, key: &VersionKey, mib: u64) -> io::Result<MemoryReservation> {
+        let is_held = |snapshot: &Snapshot| snapshot.cached().is_some();
+        self.reserve(&self.memory, key, mib, is_held, |snapshot| {
             if let Ok(mut plain) = snapshot.plain.try_lock() {
                 plain.take_if(|plain| Arc::strong_count(plain) == 1);
             }
         })
     }
 
-    /// Reserves space. Calls `evict` for the least recently used snapshots until there is enough.
+    /// Reserves space for a version. Until there is enough, it calls `evict` for the snapshots that
+    /// hold some of the budget, those of the largest account first. The new space counts too.
     fn reserve(
         &self,
         budget: &Arc<MemoryBudget>,
+        key: &VersionKey,
         mib: u64,
+        is_held: impl Fn(&Snapshot) -> bool,
         evict: impl Fn(&Snapshot),
     ) -> io::Result<MemoryReservation> {
         let mut all: Vec<_> = lock(&self.entries)
-            .values()
-            .filter_map(|entry| entry.snapshot.clone())
+            .iter()
+            .filter_map(|(key, entry)| Some((key.account.clone(), entry.snapshot.clone()?)))
             .collect();
-        all.sort_by_cached_key(|snapshot| snapshot.used_us.load(Ordering::Relaxed));
-        for snapshot in all {
-            if budget.free_mib() < mib && mib <= budget.total_mib() {
-                evict(&snapshot);
-            }
+        all.retain(|(_, snapshot)| is_held(snapshot));
+        while budget.free_mib() < mib && mib <= budget.total_mib() {
+            let held = all.iter().map(|(account, snapshot)| CacheItem {
+                account: Some(account),
+                size: snapshot.size_mib,
+                last_used: Some(snapshot.used_us.load(Ordering::Relaxed)),
+            });
+            let new = CacheItem {
+                account: Some(&key.account),
+                size: mib,
+                last_used: None,
+            };
+            let items: Vec<_> = held.chain([new]).collect();
+            let Some(index) = next_victim(&items) else {
+                break;
+            };
+            let (_, victim) = all.swap_remove(index);
+            evict(&victim);
         }
         let full = || {
             io::Error::other(format!(
@@ -439,6 +458,28 @@ mod tests {
             store.result_or_claim(&key("c")),
             Some(Err(BuildError::Busy))
         );
+    }
+
+    #[test]
+    fn an_account_with_many_snapshots_evicts_its_own() {
+        let (dir, node_env) = (tempfile::tempdir().unwrap(), NodeEnv::system());
+        let mut options = Options {
+            cluster_id: node_env.random.uuid(),
+            data_dir: dir.path().to_owned(),
+            ..Options::default()
+        };
+        options.snapshots.max_size = HumanSize::from_mib(3);
+        let store = SnapshotStore::new(&options, 20, node_env);
+        let [mut blue, a, b, c] = ["blue", "a", "b", "c"].map(|name| silent_image(name).0);
+        blue.account = "987654321098".parse().unwrap();
+        for key in [&blue, &a, &b, &c] {
+            let plain = store.create_dir(key).unwrap();
+            fs::write(plain.path.join("pages"), [1; 9]).unwrap();
+            let inserted = store.insert(key, plain, [0; 32], ResumePoint::RestoreNext);
+            inserted.unwrap();
+        }
+        assert!(store.find(&blue, &[0; 32]).unwrap().cached().is_some());
+        assert!(store.find(&a, &[0; 32]).is_none());
     }
 
     #[test]

@@ -166,7 +166,9 @@ impl CodeStore {
         let work = work_key(name, &pull.reference, digest);
         let this = Arc::clone(self);
         let build = async move { this.build_image(digest, pull, &architecture).await };
-        self.ensure_with(name, work, build).await.map(ImageDir)
+        self.ensure_with(account, name, work, build)
+            .await
+            .map(ImageDir)
     }
 
     async fn build_image(
@@ -220,7 +222,7 @@ impl CodeStore {
             let (this, pull) = (Arc::clone(&self), Arc::clone(&pull));
             this.build_layer(pull, layer.clone(), diff_id, Arc::clone(&budget))
         };
-        let mut created = self.ensure_with(digest, work, build()).await;
+        let mut created = self.ensure_with(&pull.account, digest, work, build()).await;
         // Retry after a limit error that is not this image's own. The shared task may have been
         // started by a larger image, whose other layers used up that image's budget.
         for _ in 0..OTHERS_MAX {
@@ -228,7 +230,7 @@ impl CodeStore {
             {
                 break;
             }
-            created = self.ensure_with(digest, work, build()).await;
+            created = self.ensure_with(&pull.account, digest, work, build()).await;
         }
         created
     }
