@@ -8,9 +8,8 @@ use std::time::Duration;
 use hearth_core::ids::{AccountId, Digest};
 use hearth_node::clock::SharedClock;
 use hearth_node::disk::DiskBudget;
+use hearth_node::share::share_of;
 
-/// An account may use this multiple of the available space: four fifths of it if it is alone.
-const SHARE_FACTOR: u64 = 4;
 /// The space of the smallest file.
 const BLOCK_BYTES: u64 = 4_096;
 /// The maximum number of entries of an account. Further uploads are added to its newest entry.
@@ -93,7 +92,7 @@ impl Ledger {
             }
         }
         let used = referenced.into_values().fold(used, u64::saturating_add);
-        if used / SHARE_FACTOR > left.saturating_sub(self.unwritten) {
+        if used > share_of(left.saturating_sub(self.unwritten)) {
             return Err(ShareError::Exceeded);
         }
         Ok(())

@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-/// An account may hold this multiple of the slots that stay free: four fifths if it is alone.
-const SHARE_FACTOR: usize = 4;
+use crate::share::share_of;
+
 /// An account may always hold this many slots if they are free, so that tiny pools are fully used.
-const SHARE_MIN: usize = 2;
+const SHARE_MIN: u64 = 2;
 
 /// A fixed number of slots. Clones share them. The callers' own limits bound the number of waiters.
 #[derive(Clone, Debug)]
@@ -39,9 +39,10 @@ impl State {
     /// Grants free slots until no waiting account may take one.
     fn grant(&mut self) {
         while let Some(left) = self.free.checked_sub(1) {
-            let share = left.saturating_mul(SHARE_FACTOR).max(SHARE_MIN);
+            let share = share_of(left as u64).max(SHARE_MIN);
             let accounts = self.accounts.values_mut();
-            let eligible = accounts.filter(|one| !one.waiting.is_empty() && one.held < share);
+            let eligible =
+                accounts.filter(|one| !one.waiting.is_empty() && (one.held as u64) < share);
             let Some(account) = eligible.min_by_key(|one| (one.held, one.turn)) else {
                 return;
             };

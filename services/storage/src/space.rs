@@ -23,9 +23,7 @@ use self::ballast::Ballast;
 const OWNER: &str = "x-hearth-owner";
 /// The name of the management account as an owner.
 pub(crate) const MANAGEMENT: &str = "management";
-/// A member account may use this many times as much as remains free: 80% if it is alone.
-const MEMBER_SHARE: u64 = 4;
-/// The same for the management account, which is often the only one: 94%.
+/// The share factor of the management account, which is often the only one: 94% if it is alone.
 const MANAGEMENT_SHARE: u64 = 16;
 /// The size of a block of the file system, which is the least that a write needs.
 pub(crate) const BLOCK_BYTES: u64 = 4_096;
@@ -94,7 +92,7 @@ impl Ledger {
         let share = if owner == MANAGEMENT {
             MANAGEMENT_SHARE
         } else {
-            MEMBER_SHARE
+            hearth_node::share::SHARE_FACTOR
         };
         let needed = self.unwritten.saturating_add(bytes);
         if check_disk(needed.saturating_add(used / share)).is_ok() {

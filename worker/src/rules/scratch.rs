@@ -1,16 +1,14 @@
 //! The accounts' shares of the disk for `/tmp` (docs/internals/adr/0068).
 //!
 //! The images are sparse, so together they can be larger than the disk. An account may use a
-//! multiple of the space that remains available. It can therefore never use all of it (dynamic
-//! thresholds: Choudhury and Hahne, 1998).
+//! multiple of the space that remains available. [`super::scratch_ceiling`] bounds their sum.
 
 use std::collections::BTreeMap;
 
 use hearth_core::ids::AccountId;
 use hearth_node::disk::DiskSpace;
+use hearth_node::share::{SHARE_FACTOR, share_of};
 
-/// An account may use this multiple of the available space: four fifths of it if it is alone.
-const SHARE_FACTOR: u64 = 4;
 /// An account may always use the disk's reserve divided by this number.
 const GUARANTEED_DIVISOR: u64 = 256;
 /// The bytes that one CPU is assumed to write into the page cache in a millisecond, at most.
@@ -49,8 +47,7 @@ pub(crate) fn plan(users: &[ScratchUser<'_>], mut space: DiskSpace, cpus: u64) -
     let mut victims = Vec::new();
     loop {
         let guaranteed_bytes = space.reserve_bytes() / GUARANTEED_DIVISOR;
-        let share_bytes =
-            guaranteed_bytes.max(space.available_bytes().saturating_mul(SHARE_FACTOR));
+        let share_bytes = guaranteed_bytes.max(share_of(space.available_bytes()));
         let largest = accounts.iter_mut().max_by_key(|(_, used)| **used);
         let largest_bytes = largest.as_ref().map_or(0, |(_, used)| **used);
         if largest_bytes > share_bytes
