@@ -11,6 +11,7 @@ mod tests {
 
     use hearth_worker::sandbox::driver::{Driver, DriverError, ExitStatus};
     use hearth_worker::sandbox::native::NativeDriver;
+    use nix::mount::MsFlags;
 
     use super::sandbox_support::*;
 
@@ -305,6 +306,40 @@ mod tests {
         assert!(first_ids.iter().all(|id| *id >= 100_000));
         bench.driver.shutdown().await;
         assert_eq!(groups(&bench.worker_id), Vec::<PathBuf>::new());
+    }
+
+    /// No engine runs here, so nothing terminates the writer. Only its ceiling stops it.
+    #[tokio::test]
+    async fn a_writer_to_tmp_cannot_fill_the_disk() {
+        if !is_root() {
+            return;
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let disk = directory.path();
+        // The disk is in a mount namespace of this thread, because another test compares the host's mounts.
+        nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS).unwrap();
+        let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
+        nix::mount::mount(None::<&str>, "/", None::<&str>, private, None::<&str>).unwrap();
+        let (tmpfs, flags) = (Some("tmpfs"), MsFlags::empty());
+        nix::mount::mount(tmpfs, disk, tmpfs, flags, Some("size=200m")).unwrap();
+        let bench = TestBench::with(|config| config.scratch_dir = Some(disk.join("images"))).await;
+        let script = "dd if=/dev/zero of=/tmp/big bs=1M count=400 2>/dev/null || echo full
+            sync /tmp/big && test -s /tmp/big && echo stored";
+        let mut spec = bench.spec(&["/bin/sh", "-c", script]);
+        spec.tmp_mib = 512;
+        let lacks = bench.driver.diagnose();
+        let mut output = None;
+        if let Some(lack) = lacks.iter().find(|lack| lack.message.starts_with("/tmp")) {
+            eprintln!("***** SKIPPED: {} *****", lack.message);
+        } else {
+            output = Some(finish(bench.driver.start(spec).await.unwrap()).await.0);
+        }
+        bench.driver.shutdown().await;
+        nix::mount::umount2(disk, nix::mount::MntFlags::MNT_DETACH).unwrap();
+        // On a full disk the writeback would fail, and `sync` with it.
+        if let Some(output) = output {
+            assert_eq!(output, "full\nstored\n");
+        }
     }
 
     #[tokio::test]
