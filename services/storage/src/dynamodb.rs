@@ -1,13 +1,15 @@
 //! DynamoDB: tables in a SQLite database. The crate dynoxide executes the operations; this module
 //! puts this cluster's region and account into ARNs. `streams` adds what table streams need,
 //! `noop_writes` suppresses stream records for no-op writes, and `tables` adds missing response
-//! members. `space` and `copies` limit the disk space and the memory of a write.
+//! members. `space` and `copies` limit the disk space and the memory of a write, and `statements`
+//! limits the memory of a PartiQL read.
 
 mod copies;
 mod expiry;
 mod names;
 mod noop_writes;
 mod space;
+mod statements;
 mod streams;
 mod tables;
 
@@ -127,6 +129,12 @@ fn error_response(error: &DynoxideError) -> JsonResponse {
     )
 }
 
+/// Returns the error for a write that does not fit. SDKs would retry a `LimitExceededException`, which
+/// would not help.
+fn no_space(error: impl ToString) -> DynoxideError {
+    DynoxideError::ValidationException(error.to_string())
+}
+
 impl Tables {
     fn writer(&self) -> MutexGuard<'_, Connection> {
         self.writer.lock().unwrap_or_else(PoisonError::into_inner)
@@ -158,12 +166,11 @@ impl Tables {
                 return Err(DynoxideError::LimitExceededException(text));
             }
             let mut bytes = BLOCK_BYTES + text.len() as u64;
+            self.check_peak(writer, owner, &effect, bytes)?;
             for table in &effect.indexed {
                 bytes += usage::bytes(writer, table)?;
             }
-            // SDKs retry `LimitExceededException`, which would not help.
-            let unwritten = reservation.grow(bytes).map(Some);
-            unwritten.map_err(|error| DynoxideError::ValidationException(error.to_string()))
+            reservation.grow(bytes).map(Some).map_err(no_space)
         };
         let _unwritten = match check() {
             Ok(unwritten) => unwritten,
@@ -181,6 +188,26 @@ impl Tables {
             self.space.settle(Self::NAME, writer);
         }
         Some(done)
+    }
+
+    /// Checks that the disk and the account's share have room for all that a write may produce: a
+    /// small update can copy a large item into every index. On a roomy disk it reads nothing.
+    fn check_peak(
+        &self,
+        writer: &Connection,
+        owner: &str,
+        effect: &Effect,
+        request_bytes: u64,
+    ) -> dynoxide::Result<()> {
+        let without_quota = self.space.reserve(owner).replacing();
+        let largest = request_bytes + effect.parts.len() as u64 * space::STORED_ITEM_MAX_BYTES;
+        let fits = |bytes, indexes| without_quota.check(space::peak_bytes(bytes, indexes));
+        if fits(largest, space::INDEXES_MAX).is_ok() {
+            return Ok(());
+        }
+        let updated = |part| space::updated_bytes(&self.database, part);
+        let bytes = request_bytes + effect.parts.iter().map(updated).sum::<u64>();
+        fits(bytes, space::most_indexes(writer, owner)?).map_err(no_space)
     }
 
     /// Updates the triggers and the counts after a table or an index was created or deleted.
@@ -388,7 +415,7 @@ operations! {
     "DescribeStream" => streams::describe,
     "DescribeTable" => tables::describe,
     "DescribeTimeToLive" => Database::describe_time_to_live,
-    "ExecuteStatement" => Database::execute_statement,
+    "ExecuteStatement" => statements::execute,
     "ExecuteTransaction" => Database::execute_transaction,
     "GetItem" => Database::get_item,
     "GetRecords" => streams::records,
@@ -436,20 +463,77 @@ mod tests {
         }
     }
 
-    #[test]
-    fn an_account_at_its_quota_can_delete_and_write_again() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join(DATABASE);
+    fn open_tables(dir: &std::path::Path, free_bytes: u64) -> Tables {
+        let file = dir.join(DATABASE);
         let writer = Mutex::new(usage::open(&file).unwrap());
-        let tables = Tables {
+        Tables {
             database: Database::new(&file.to_string_lossy()).unwrap(),
             file,
             writer,
-            space: Space::with_free_bytes(u64::MAX),
+            space: Space::with_free_bytes(free_bytes),
             clock: NodeEnv::system().clock,
             ours: ArnScope::new("r", "1"),
             theirs: ArnScope::new(LOCAL_REGION, LOCAL_ACCOUNT),
+        }
+    }
+
+    #[test]
+    fn a_small_request_cannot_copy_more_into_indexes_than_the_disk_holds() {
+        let dir = tempfile::tempdir().unwrap();
+        let (tables, name) = (open_tables(dir.path(), 10 << 20), "acct-111111111111.t");
+        let respond = |operation: &str, input: serde_json::Value| {
+            let body = input.to_string();
+            let (status, _) = tables.respond("111111111111", operation, body.as_bytes());
+            status.is_success()
         };
+        let key = |name: &str| json!([{ "AttributeName": name, "KeyType": "HASH" }]);
+        let index = |number: u32| {
+            let all = json!({ "ProjectionType": "ALL" });
+            json!({ "IndexName": format!("index{number}"), "KeySchema": key("g"), "Projection": all })
+        };
+        let attributes =
+            ["id", "g"].map(|one| json!({ "AttributeName": one, "AttributeType": "S" }));
+        let table = json!({
+            "TableName": name, "BillingMode": "PAY_PER_REQUEST", "KeySchema": key("id"),
+            "AttributeDefinitions": attributes,
+            "GlobalSecondaryIndexes": (0..20).map(index).collect::<Vec<_>>(),
+        });
+        assert!(respond("CreateTable", table));
+        for (size, fits) in [(100, true), (100_000, false)] {
+            let ids = ["a", "b", "c", "d", "e", "f"];
+            for id in ids {
+                let item = json!({ "id": { "S": id }, "v": { "S": "x".repeat(size) } });
+                assert!(respond(
+                    "PutItem",
+                    json!({ "TableName": name, "Item": item })
+                ));
+            }
+            let updates = ids.map(|id| {
+                json!({ "Update": {
+                    "TableName": name, "Key": { "id": { "S": id } }, "UpdateExpression": "SET g = :g",
+                    "ExpressionAttributeValues": { ":g": { "S": "g" } },
+                }})
+            });
+            let statements = ids.map(
+                |id| json!({ "Statement": format!("UPDATE \"{name}\" SET g = 'g' WHERE id = '{id}'") }),
+            );
+            for (operation, input) in [
+                ("TransactWriteItems", json!({ "TransactItems": updates })),
+                (
+                    "ExecuteTransaction",
+                    json!({ "TransactStatements": statements }),
+                ),
+                ("BatchExecuteStatement", json!({ "Statements": statements })),
+            ] {
+                assert_eq!(respond(operation, input), fits, "{operation} {size}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_account_at_its_quota_can_delete_and_write_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let tables = open_tables(dir.path(), u64::MAX);
         tables.space.set_quota("111111111111", Some(250_000));
         let succeeds = |operation: &str, mut input: serde_json::Value| {
             input["TableName"] = "acct-111111111111.t".into();

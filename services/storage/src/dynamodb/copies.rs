@@ -178,41 +178,64 @@ fn request<T: DeserializeOwned>(input: Value) -> Result<T> {
     serde_json::from_value(input).map_err(|error| super::unreadable(&error.to_string()))
 }
 
-fn copied_by_expression(database: &Database, update: &Value, text: &str) -> usize {
-    let (tokens, aliases) = (tokenize(text), &update["ExpressionAttributeNames"]);
-    if operands(&tokens, aliases, &Item::new()).len() <= COPIES_UNCHECKED {
-        return 0;
+/// Returns the stored item that an update or a PartiQL statement changes, if there is one. There are
+/// several only for a statement that the engine will reject.
+pub(super) fn updated_items(database: &Database, part: &Value) -> Result<Vec<Item>> {
+    match part["Statement"].as_str() {
+        Some(text) if has_verb(text, "UPDATE") => select_updated(database, part, text),
+        Some(_) => Ok(Vec::new()),
+        None => {
+            let input = json!({ "TableName": part["TableName"], "Key": part["Key"] });
+            // The update reports a wrong table or key itself.
+            let found = request(input).and_then(|input| database.get_item(input));
+            Ok(Vec::from_iter(found.ok().and_then(|found| found.item)))
+        }
     }
-    let input = json!({ "TableName": update["TableName"], "Key": update["Key"] });
-    // The update reports a wrong table or key itself.
-    let found = request(input).and_then(|input| database.get_item(input));
-    let item = found.ok().and_then(|found| found.item);
-    item.map_or(0, |item| copied_bytes(&tokens, aliases, &item))
 }
 
-/// Returns the bytes that a PartiQL `UPDATE` copies. Its item is read with its own condition.
+fn copied_by_expression(database: &Database, update: &Value, text: &str) -> Result<usize> {
+    let (tokens, aliases) = (tokenize(text), &update["ExpressionAttributeNames"]);
+    if operands(&tokens, aliases, &Item::new()).len() <= COPIES_UNCHECKED {
+        return Ok(0);
+    }
+    let item = updated_items(database, update)?.pop();
+    Ok(item.map_or(0, |item| copied_bytes(&tokens, aliases, &item)))
+}
+
+/// Returns the position of a keyword's last occurrence outside of parentheses.
+fn last_keyword(tokens: &[SpannedToken<'_>], keyword: &str) -> Option<usize> {
+    let is_it = |one: &SpannedToken<'_>| one.depth == 0 && one.token.is(keyword);
+    tokens.iter().rposition(is_it)
+}
+
+/// Returns the bytes that a PartiQL `UPDATE` copies.
 fn copied_by_statement(database: &Database, statement: &Value, text: &str) -> Result<usize> {
     let tokens = tokenize(text);
-    let last = |keyword: &str| {
-        let is_it = |one: &SpannedToken<'_>| one.depth == 0 && one.token.is(keyword);
-        tokens.iter().rposition(is_it)
-    };
-    // The engine rejects an update without a condition.
-    let Some(condition) = last("WHERE") else {
-        return Ok(0);
-    };
-    let changes = &tokens[..condition];
+    let changes = &tokens[..last_keyword(&tokens, "WHERE").unwrap_or(0)];
     // Only functions copy values in PartiQL.
     let is_call = |one: &&SpannedToken<'_>| one.token == Token::Symbol('(');
     if changes.iter().filter(is_call).count() < COPIES_UNCHECKED {
         return Ok(0);
     }
+    let items = select_updated(database, statement, text)?;
+    let copied = |item: &Item| copied_bytes(changes, &Value::Null, item);
+    Ok(items.iter().map(copied).max().unwrap_or(0))
+}
+
+/// Reads the item of a PartiQL `UPDATE`, with the statement's own condition.
+fn select_updated(database: &Database, statement: &Value, text: &str) -> Result<Vec<Item>> {
+    let tokens = tokenize(text);
+    // The engine rejects an update without a condition.
+    let Some(condition) = last_keyword(&tokens, "WHERE") else {
+        return Ok(Vec::new());
+    };
+    let changes = &tokens[..condition];
     let is_clause = |one: &&SpannedToken<'_>| one.token.is("SET") || one.token.is("REMOVE");
     let Some(clause) = changes.iter().skip(2).find(is_clause) else {
-        return Ok(0);
+        return Ok(Vec::new());
     };
     let table = &text[tokens[0].span.end..clause.span.start];
-    let end = last("RETURNING").filter(|at| *at > condition);
+    let end = last_keyword(&tokens, "RETURNING").filter(|at| *at > condition);
     let end = end.map_or(text.len(), |at| tokens[at].span.start);
     let condition = &text[tokens[condition].span.start..end];
     let mut input = json!({ "Statement": format!("SELECT * FROM {table} {condition}") });
@@ -222,9 +245,8 @@ fn copied_by_statement(database: &Database, statement: &Value, text: &str) -> Re
     if !parameters.is_empty() {
         input["Parameters"] = parameters.into();
     }
-    let items = database.execute_statement(request(input)?)?.items;
-    let copied = |item: &Item| copied_bytes(changes, &Value::Null, item);
-    Ok(items.iter().flatten().map(copied).max().unwrap_or(0))
+    let page = super::statements::execute(database, request(input)?)?;
+    Ok(page.items.into_iter().flatten().collect())
 }
 
 /// Rejects a PartiQL `SELECT` that returns a value many times. The engine checks only
@@ -256,7 +278,8 @@ pub(super) fn check(database: &Database, parts: &[Value]) -> Result<()> {
     let mut total = 0;
     for part in parts {
         let expression = part["UpdateExpression"].as_str();
-        let mut bytes = expression.map_or(0, |text| copied_by_expression(database, part, text));
+        let mut bytes =
+            expression.map_or(Ok(0), |text| copied_by_expression(database, part, text))?;
         match part["Statement"].as_str() {
             Some(text) if has_verb(text, "SELECT") => check_projection(text)?,
             Some(text) if has_verb(text, "UPDATE") => {

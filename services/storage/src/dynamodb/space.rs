@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use dynoxide::types::MAX_ITEM_SIZE;
+use dynoxide::{Database, Item};
 use rusqlite::{Connection, Result, TransactionBehavior};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -102,6 +104,41 @@ impl Effect {
             parts,
         }
     }
+}
+
+/// The largest size of an item as JSON, in which a list of nulls takes seven times its counted size.
+pub(super) const STORED_ITEM_MAX_BYTES: u64 = 7 * MAX_ITEM_SIZE as u64;
+/// An upper bound for the global, local and vector indexes of a table.
+pub(super) const INDEXES_MAX: u64 = 32;
+
+/// Returns the disk space that a write of items needs at most. They go to their table, its indexes
+/// and two images in its stream, each first in SQLite's log and then in the database.
+pub(super) fn peak_bytes(item_bytes: u64, indexes: u64) -> u64 {
+    item_bytes * (indexes + 3) * 2
+}
+
+/// Returns the largest number of indexes that one of an account's tables has.
+pub(super) fn most_indexes(database: &Connection, owner: &str) -> Result<u64> {
+    let query = r#"SELECT coalesce(max(json_array_length(coalesce(gsi_definitions, '[]'))
+        + json_array_length(coalesce(lsi_definitions, '[]'))
+        + json_array_length(coalesce(vector_index_definitions, '[]'))), 0)
+        FROM _tables JOIN "hearth usage" ON resource = table_name WHERE owner = ?"#;
+    database.query_row(query, [owner], |row| row.get(0))
+}
+
+/// Returns the largest size as JSON that an item can have after one of [`Effect::parts`].
+pub(super) fn updated_bytes(database: &Database, part: &Value) -> u64 {
+    let Ok(items) = copies::updated_items(database, part) else {
+        return STORED_ITEM_MAX_BYTES;
+    };
+    let size = |item: &Item| serde_json::to_string(item).map_or(usize::MAX, |json| json.len());
+    let stored = items.iter().map(size).max().unwrap_or(0);
+    // Each operand follows one of these symbols, and is a part of the item or of the request.
+    let text = part["UpdateExpression"].as_str();
+    let text = text.or_else(|| part["Statement"].as_str()).unwrap_or("");
+    let operands = text.matches(['=', ',']).count();
+    let bytes = stored.saturating_add(part.to_string().len());
+    STORED_ITEM_MAX_BYTES.min(bytes.saturating_mul(operands + 1) as u64)
 }
 
 /// The tables in which dynoxide keeps the descriptions and the streams of all clients' tables.
