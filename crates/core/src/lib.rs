@@ -8,6 +8,7 @@ pub mod arn;
 pub mod attached;
 pub mod capacity;
 pub mod control;
+pub mod custom_domains;
 pub mod error;
 pub mod events;
 pub mod fields;

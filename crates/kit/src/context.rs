@@ -3,6 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use hearth_aws_protocol::{Timestamp, codes};
+use hearth_core::custom_domains;
 use hearth_core::error::ErrorCode as CoreCode;
 use hearth_core::ids::AccountId;
 use hearth_core::names::{ClusterNames, UrlBuilder, host_name};
@@ -68,22 +69,9 @@ impl Context {
     }
 
     /// Whether another account or another service has a custom domain that conflicts with `name`,
-    /// which the caller wants as a document of `kind`. A wildcard conflicts with other accounts' names
-    /// at any depth below it, because DNS sends all those names to the wildcard's address.
+    /// which the caller wants as a document of `kind`.
     pub fn is_domain_taken(&self, kind: &str, name: &str) -> bool {
-        const KINDS: [&str; 3] = ["apigateway/domain", "apigatewayv2/domain", "cognito/domain"];
-        let wildcard = |(dot, _): (usize, &str)| format!("*{}", &name[dot..]);
-        let wildcards: Vec<String> = name.match_indices('.').map(wildcard).collect();
-        let mirror = self.platform.mirror();
-        KINDS.iter().any(|other| {
-            let owner = mirror.owner(other, name);
-            let is_of_other_service = *other != kind && owner.is_some();
-            let above = wildcards.iter().filter_map(|one| mirror.owner(other, one));
-            let below = name.strip_prefix('*').into_iter();
-            let below = below.flat_map(|suffix| mirror.owners_by_suffix(other, suffix));
-            let mut owners = owner.into_iter().chain(above).chain(below);
-            is_of_other_service || owners.any(|owner| owner != *self.account())
-        })
+        custom_domains::is_taken(self.platform.mirror(), self.account(), kind, name)
     }
 
     /// Returns the generator of the URLs that responses and messages contain.

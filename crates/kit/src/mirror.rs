@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::{ArcSwap, Guard};
 use futures::channel::oneshot;
+use hearth_core::custom_domains::DomainIndex;
 use hearth_core::ids::AccountId;
 use hearth_core::store::{ChangedDocument, Document, DocumentContent, Key, Transaction};
 
@@ -224,15 +225,6 @@ impl Mirror {
         Some(account.clone())
     }
 
-    /// Returns the owners of all documents of a kind whose ids end with `suffix`. It reads every id.
-    pub fn owners_by_suffix(&self, kind: &str, suffix: &str) -> BTreeSet<AccountId> {
-        let state = self.state();
-        let ids = state.kinds.get(kind).into_iter().flat_map(|all| &*all.ids);
-        ids.filter(|(id, _)| id.ends_with(suffix))
-            .map(|(_, (account, _))| account.clone())
-            .collect()
-    }
-
     /// Returns the documents of an account whose names begin with `prefix`, sorted by name.
     pub fn all<T: WatchedDocument>(
         &self,
@@ -352,6 +344,21 @@ impl Mirror {
             view,
             ids,
         })
+    }
+}
+
+impl DomainIndex for Mirror {
+    fn domain_owner(&self, kind: &str, name: &str) -> Option<AccountId> {
+        self.owner(kind, name)
+    }
+
+    /// Reads every id of the kind.
+    fn suffix_owners(&self, kind: &str, suffix: &str) -> Vec<AccountId> {
+        let state = self.state();
+        let ids = state.kinds.get(kind).into_iter().flat_map(|all| &*all.ids);
+        ids.filter(|(id, _)| id.ends_with(suffix))
+            .map(|(_, (account, _))| account.clone())
+            .collect()
     }
 }
 

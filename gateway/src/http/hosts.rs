@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use hearth_aws_protocol::sigv4;
+use hearth_core::custom_domains;
 use hearth_core::hosts::{Host, ResourceHost, ResourceKind};
 use hearth_core::ids::AccountId;
 use hearth_core::names::{FUNCTION_URL_PATH, host_name};
@@ -17,14 +18,6 @@ use super::cors;
 use crate::app::App;
 use crate::endpoint::PublicEndpoint;
 
-/// The client name of the service that has user pools.
-pub(super) const USER_POOLS: &str = "cognitoidentityprovider";
-/// The kinds of documents that hold custom domains, and the services that serve them.
-const KINDS: [(&str, &str); 3] = [
-    ("apigateway/domain", "apigateway"),
-    ("apigatewayv2/domain", "apigatewayv2"),
-    ("cognito/domain", USER_POOLS),
-];
 /// The prefixes of the paths that the cluster itself serves.
 const CLUSTER_PATHS: [&str; 2] = ["/_aws/", "/_hearth/"];
 /// The headers that name an operation or a protocol of AWS.
@@ -66,37 +59,19 @@ pub(super) fn classify<'a>(app: &App, host: &'a str) -> Host<'a> {
 /// Returns the owner of a host name. The cluster's names and generated names come first, because an
 /// account may have created a custom domain before the operator configured such a name.
 pub(super) fn owner<'a>(app: &App, host: &'a str) -> HostOwner<'a> {
-    let mirror = &app.services.mirror;
+    let mirror: &Mirror = &app.services.mirror;
     match classify(app, host) {
         Host::Cluster => HostOwner::Cluster,
         Host::Resource(resource) if resource.is_in_cluster_domain => HostOwner::Resource(resource),
         Host::Resource(_) | Host::Other if !mirror.is_complete() => HostOwner::Ambiguous,
-        Host::Resource(_) if is_below_custom_domain(mirror, host) => HostOwner::Ambiguous,
+        Host::Resource(_) if custom_domains::is_below_any(mirror, host) => HostOwner::Ambiguous,
         Host::Resource(resource) => HostOwner::Resource(resource),
-        Host::Other => match custom_domain(mirror, host) {
+        Host::Other => match custom_domains::find(mirror, host) {
             Some((service, account)) => HostOwner::CustomDomain(service, account),
-            None if is_below_custom_domain(mirror, host) => HostOwner::Ambiguous,
+            None if custom_domains::is_below_any(mirror, host) => HostOwner::Ambiguous,
             None => HostOwner::Unlisted,
         },
     }
-}
-
-/// Whether a host is below a custom domain, whose cookies a browser sends to it too.
-fn is_below_custom_domain(mirror: &Mirror, host: &str) -> bool {
-    let mut parents = host.match_indices('.').map(|(dot, _)| &host[dot + 1..]);
-    parents.any(|parent| custom_domain(mirror, parent).is_some())
-}
-
-/// Returns the service and the account that have a host as a custom domain. An exact name of any
-/// service takes precedence over a wildcard.
-fn custom_domain(mirror: &Mirror, host: &str) -> Option<(&'static str, AccountId)> {
-    // A stored name without a dot is the domain prefix of a user pool.
-    let (_, parent) = host.split_once('.')?;
-    let find = |name: &str| {
-        let mut kinds = KINDS.iter();
-        kinds.find_map(|(kind, service)| Some((*service, mirror.owner(kind, name)?)))
-    };
-    find(host).or_else(|| find(&format!("*.{parent}")))
 }
 
 /// Whether a request's host is the generated name of an API, a function URL, a user pool or a website.
@@ -203,9 +178,9 @@ mod tests {
     #[test]
     fn each_kind_of_domain_has_a_frontend() {
         let services = crate::services::ServiceRegistry::all();
-        for (kind, service) in KINDS {
-            let service = services.by_client_name(service).unwrap();
-            assert!(service.frontend().is_some(), "{kind}");
+        for kind in custom_domains::KINDS {
+            let service = services.by_client_name(kind.service).unwrap();
+            assert!(service.frontend().is_some(), "{kind:?}");
         }
     }
 

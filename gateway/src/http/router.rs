@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hearth_aws_protocol::other_service::UnmodeledService;
 use hearth_aws_protocol::sigv4;
+use hearth_core::custom_domains::USER_POOLS;
 use hearth_core::hosts::{ResourceHost, ResourceKind};
 use hearth_core::ids::AccountId;
 use hearth_core::names::{
@@ -128,7 +129,7 @@ fn route_resource(
         _ if resource.id.contains('.') => None,
         ResourceKind::Api => by_host("apigateway").or_else(|| by_host("apigatewayv2")),
         ResourceKind::UserPool if is_path_form(parts) => None,
-        ResourceKind::UserPool => by_host(hosts::USER_POOLS),
+        ResourceKind::UserPool => by_host(USER_POOLS),
         ResourceKind::FunctionUrl => {
             // A separate domain for function URLs excludes all but the cluster's own domains.
             let is_own = resource.is_in_cluster_domain;
