@@ -1,15 +1,26 @@
 //! The owners of host names. Each name has at most one owner, because a browser gives all
 //! content at a host the same cookies and the same origin (docs/internals/adr/0065).
 
-use core::net::IpAddr;
+use core::net::{IpAddr, Ipv4Addr};
 
 use crate::names::{AWS_DOMAINS, ClusterNames, is_region, is_under};
+
+/// The zones of public wildcard DNS services. Their names lead to loopback, or to the IP address
+/// that they contain, so no account can own such a zone.
+const WILDCARD_DNS_ZONES: [&str; 6] = [
+    "localhost.localstack.cloud",
+    "localtest.me",
+    "lvh.me",
+    "nip.io",
+    "sslip.io",
+    "traefik.me",
+];
 
 /// The meaning of a host name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Host<'a> {
-    /// A name of the cluster itself: a configured name, an IP address, a name without a dot, or
-    /// AWS's endpoint of a service.
+    /// A name of the cluster itself: a configured name, an IP address or its name at a public
+    /// wildcard DNS service, a name without a dot, or AWS's endpoint of a service.
     Cluster,
     /// A name that Hearth generates for one resource.
     Resource(ResourceHost<'a>),
@@ -25,7 +36,7 @@ pub struct ResourceHost<'a> {
     /// The resource's id or name. It is only parsed here, so the resource may not exist.
     pub id: &'a str,
     /// Whether the name is directly below one of the cluster's own domains. Clients may also use
-    /// other suffixes, such as that of a wildcard DNS service.
+    /// suffixes that the operator has not listed.
     pub is_in_cluster_domain: bool,
 }
 
@@ -52,6 +63,7 @@ impl ClusterNames {
         }
         let suffixes = self.own_names().chain(AWS_DOMAINS);
         let suffix = suffixes
+            .chain(wildcard_dns_suffix(host))
             .filter(|suffix| is_under(host, suffix))
             .max_by_key(|suffix| suffix.len());
         let name = match suffix {
@@ -87,7 +99,10 @@ impl ClusterNames {
     /// `*.`.
     pub fn is_reserved(&self, domain: &str, region: &str) -> bool {
         let parent = domain.strip_prefix("*.");
-        let covers = |parent| self.own_names().any(|own| is_under(own, parent));
+        let covers = |parent: &str| {
+            let mut names = self.own_names().chain(WILDCARD_DNS_ZONES);
+            names.any(|own| is_under(own, parent)) || wildcard_dns_suffix(parent) == Some(parent)
+        };
         // The wildcard is classified as any other label is.
         self.classify(domain, region) != Host::Other || parent.is_some_and(covers)
     }
@@ -103,6 +118,21 @@ impl ClusterNames {
         let aliases = self.aliases.iter().map(String::as_str);
         self.bucket_domains().chain(aliases)
     }
+}
+
+/// Returns the suffix of a host that a public wildcard DNS service defines: its zone, with the IP
+/// address in front of it if there is one, as in `10.0.0.1.nip.io` or `10-0-0-1.nip.io`.
+fn wildcard_dns_suffix(host: &str) -> Option<&str> {
+    let mut zones = WILDCARD_DNS_ZONES.into_iter();
+    let zone = zones.find(|zone| is_under(host, zone))?;
+    let Some(labels) = host[..host.len() - zone.len()].strip_suffix('.') else {
+        return Some(zone);
+    };
+    let starts = labels.rmatch_indices('.').map(|(dot, _)| dot + 1);
+    let mut starts = starts.chain([0]).take(4);
+    let is_address = |text: &str| text.replace('-', ".").parse::<Ipv4Addr>().is_ok();
+    let start = starts.find(|start| is_address(&labels[*start..]));
+    Some(start.map_or(zone, |start| &host[start..]))
 }
 
 /// Splits `ID.LABEL.REST` at the last label that names a kind of resource. The last one counts,
@@ -183,6 +213,22 @@ mod tests {
         ] {
             assert_eq!(names().classify(host, "r"), expected, "{host}");
         }
+    }
+
+    #[test]
+    fn no_account_has_a_suffix_of_a_public_wildcard_dns_service() {
+        let names = names();
+        for suffix in ["10.0.0.1.nip.io", "10-0-0-1.sslip.io", "localtest.me"] {
+            assert_eq!(names.classify(suffix, "r"), Host::Cluster, "{suffix}");
+            assert!(names.is_reserved(&format!("*.{suffix}"), "r"), "{suffix}");
+            assert!(!names.is_reserved(&format!("shop.{suffix}"), "r"));
+            let host = format!("a.execute-api.r.{suffix}");
+            assert_eq!(names.classify(&host, "r"), resource(Api, "a", true));
+            let host = format!("a.execute-api.r.shop.{suffix}");
+            assert_eq!(names.classify(&host, "r"), resource(Api, "a", false));
+        }
+        assert!(names.is_reserved("nip.io", "r"));
+        assert_eq!(names.classify("10.0.0.1.xnip.io", "r"), Host::Other);
     }
 
     #[test]

@@ -162,7 +162,7 @@ def test_no_host_of_blue_serves_any_path_of_red(red, blue):
 def test_red_serves_nothing_below_a_host_of_blue(red, blue):
     labels = {host.removesuffix("localhost"): path for host, path in red.hosts.items() if host.endswith(".localhost")}
     nested = [(label + host, path) for label, path in labels.items() for host in blue.hosts]
-    # The suffix of a wildcard DNS service has no owner, so only the cluster's own domains are protected.
+    # An unlisted suffix has no owner, so only the cluster's own domains are protected.
     protected = [(host, path) for host, path in nested if not host.endswith("wildcard-dns.test")]
     assert [host for host, path in protected if red.serves(host, path)] == []
     for host in (f"x.shop.{blue.zone}", f"a.b.any.{blue.zone}"):
@@ -185,3 +185,16 @@ def test_red_cannot_create_a_domain_for_a_name_of_blue_or_the_cluster(red, blue)
         assert error_of(http.create_domain_name, DomainName=name)[0], name
         assert error_of(rest.create_domain_name, domainName=name)[0], name
         assert error_of(cognito.create_user_pool_domain, Domain=name, UserPoolId=pool)[0], name
+
+
+def test_no_domain_of_red_disables_a_name_of_blue_at_a_public_wildcard_dns_service(red, blue):
+    http = red.account.client("apigatewayv2")
+    for name in ("nip.io", "*.nip.io", "10.0.0.1.nip.io", "*.10.0.0.1.nip.io"):
+        assert error_of(http.create_domain_name, DomainName=name)[0], name
+    for name in ("0.1.nip.io", "*.0.0.1.nip.io"):
+        http.create_domain_name(DomainName=name)
+    below = {"Host": "y.x.0.0.1.nip.io"}
+    until(lambda: ask(red.account.info["endpoint"], "/", headers=below).status == 421, "the gateway knows the domains")
+    labelled = {host: path for host, path in blue.hosts.items() if host.endswith(".wildcard-dns.test")}
+    hosts = {host.replace("wildcard-dns.test", "10.0.0.1.nip.io"): path for host, path in labelled.items()}
+    assert hosts and [host for host, path in hosts.items() if not blue.serves(host, path)] == []
