@@ -52,7 +52,7 @@ impl PublicEndpoint {
             .map(|addr| Console::new(&options.console, addr, ports.addr));
         let url = options.cluster_url(port);
         let url = url.map_err(|error| StartError::Options(OptionsError::Domain(error)))?;
-        let names = cluster_names(options, url);
+        let names = cluster_names(options, url, ports.addr);
         let others = options.names.iter().chain([&options.url_domain]);
         let others = others.filter_map(|name| ClusterUrl::from_domain(&host_name(name), port).ok());
         let hosts: Vec<String> = others
@@ -98,15 +98,21 @@ impl PublicEndpoint {
 }
 
 /// Returns all names by which the options say that clients reach the cluster.
-fn cluster_names(options: &Options, url: Option<ClusterUrl>) -> ClusterNames {
+fn cluster_names(options: &Options, url: Option<ClusterUrl>, listen: SocketAddr) -> ClusterNames {
     let hosts = |addresses: Vec<&String>| {
         let hosts = addresses.into_iter().map(|address| host_name(address));
         hosts.filter(|host| !host.is_empty()).collect()
     };
     let console = options.console.url.as_ref().map(|url| &url.host);
     let aliases = options.names.iter().chain([&options.iam.issuer]);
+    let scheme = if options.plain_http { "http" } else { "https" };
+    let address = match options.advertise.as_str() {
+        "" => (!listen.ip().is_unspecified()).then(|| listen.to_string()),
+        advertised => Some(advertised.to_owned()),
+    };
     ClusterNames {
         url,
+        gateway_url: address.and_then(|address| format!("{scheme}://{address}").parse().ok()),
         other_services: options.other_aws_services,
         other_domains: hosts(vec![&options.url_domain, &options.advertise]),
         aliases: hosts(aliases.chain(console).collect()),

@@ -208,6 +208,10 @@ pub struct ClusterNames {
     /// gateways know them.
     #[serde(skip)]
     pub aliases: Vec<String>,
+    /// The URL of this gateway itself, if it has an address that clients can use. Only that gateway
+    /// knows it.
+    #[serde(skip)]
+    pub gateway_url: Option<ClusterUrl>,
 }
 
 impl ClusterNames {
@@ -274,16 +278,14 @@ impl UrlBuilder<'_> {
     }
 
     /// Returns the origin for APIs and functions without a host name of their own. Only the
-    /// cluster's own names serve them, so the configured URL replaces any other origin.
+    /// cluster's own names serve them, so the cluster's or the gateway's URL replaces any other origin.
     fn path_base(&self) -> Option<String> {
-        let base = self.base()?;
-        match (
-            self.names.classify(&host_name(&base), self.region),
-            &self.names.url,
-        ) {
-            (Host::Cluster, _) | (_, None) => Some(base),
-            (Host::Resource(_) | Host::Other, Some(url)) => Some(url.to_string()),
+        let (names, base) = (self.names, self.base()?);
+        if names.classify(&host_name(&base), self.region) == Host::Cluster {
+            return Some(base);
         }
+        let own = names.url.as_ref().or(names.gateway_url.as_ref());
+        own.map(ToString::to_string)
     }
 
     fn aws(&self, labels: &str) -> String {
@@ -487,6 +489,19 @@ mod tests {
             let names = names("http://10.0.0.1:5");
             assert_eq!(names.urls(origin, "r-1").function("a"), expected);
         }
+    }
+
+    #[test]
+    fn an_unlisted_origin_never_gets_a_path_url() {
+        let (mut names, origin) = (names(""), "http://not.listed:6");
+        let function = names.urls(origin, "r-1").function("a");
+        assert_eq!(function, "https://a.lambda-url.r-1.on.aws/");
+        names.gateway_url = "http://10.0.0.1:5".parse().ok();
+        let api = names.urls(origin, "r-1").api("a");
+        assert_eq!(api, "http://10.0.0.1:5/_aws/execute-api/a");
+        names.aliases.push("not.listed".to_owned());
+        let api = names.urls(origin, "r-1").api("a");
+        assert_eq!(api, "http://not.listed:6/_aws/execute-api/a");
     }
 
     #[test]
