@@ -556,6 +556,15 @@ def check_upgrade():
         expect(pods(later) == before, "a later version of the chart restarts pods")
 
 
+def check_sandbox():
+    """Controllers get a minimum only if the values name one, so an upgrade without values does not lower it."""
+    for values in ({}, {"sandbox": "native"}, {"sandbox": "gvisor"}):
+        files = [d.get("stringData", {}).get("controller.toml") for d in render(values) if d["kind"] == "Secret"]
+        (text,) = filter(None, files)
+        found = re.findall(r'(?m)^sandbox = "(.*)"$', text)
+        expect(found == list(values.values()), f"with {values}, the controllers' minimum is {found}")
+
+
 def check_running():
     """An upgrade keeps the controllers' number and ids; what `lookup` finds in a cluster is a file here."""
     ids = {"controller": {"ids": [1, 4, 3]}}
@@ -608,6 +617,8 @@ def main():
         title = "an upgrade"
         check_upgrade()
         print("ok   an upgrade can begin with the controllers")
+        check_sandbox()
+        print("ok   an upgrade without values keeps the weakest sandbox")
         check_running()
         print("ok   an upgrade keeps the controllers' number and ids")
         check_clusters()

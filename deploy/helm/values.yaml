@@ -25,7 +25,8 @@ clusterId: ""                 # default: <namespace>-<release>-hearth (release h
 region: us-east-1             # what ARNs carry
 accountId: "000000000000"     # account of the root credentials
 
-sandbox: native               # the weakest sandbox in which any function runs: native, or gvisor, which has its own kernel
+# The weakest sandbox in which any function runs: native, or gvisor, which has its own kernel.
+sandbox: ""                   # empty keeps the cluster's minimum, which is native in a new cluster
 clusterDomain: cluster.local  # DNS domain of the Kubernetes cluster
 listenHost: 0.0.0.0           # "[::]" on an IPv6 cluster
 workerLease: 30s              # without a controller for so long, a worker stops serving reserved concurrency. More than 2s

@@ -29,10 +29,12 @@
       "admin_listen" (printf "%s:7480" .Values.listenHost)
       "region" .Values.region
       "peers" $peers
-      "accounts" (dict "sandbox" .Values.sandbox)
       "workers" (dict "lease" .Values.workerLease)
       "tls" (include "hearth.tls" $role | fromJson)
       "telemetry" (include "hearth.telemetry" . | fromJson) }}
+{{- with .Values.sandbox }}
+{{- $_ := set $options "accounts" (dict "sandbox" .) }}
+{{- end }}
 {{- if .Values.storage.enabled }}
 {{- $storage := dict "root" . "role" "storage" }}
 {{- $_ := set $options "backup" (dict "storage_address" (printf "%s-0.%s:7600" (include "hearth.roleName" $storage) (include "hearth.roleDomain" $storage))) }}

@@ -18,7 +18,7 @@
       "memory_mib" $values.memoryMib
       "drain_timeout" (printf "%ds" (int $values.drainSeconds))
       "labels" $values.labels
-      "sandbox" .Values.sandbox
+      "sandbox" (.Values.sandbox | default "native")
       "tls" (include "hearth.tls" $role | fromJson)
       "telemetry" (include "hearth.telemetry" . | fromJson) }}
 {{- $_ := set $role "options" (mergeOverwrite $options (deepCopy $values.options)) }}
