@@ -27,7 +27,7 @@ pub(crate) enum Trust {
     Cluster(String),
     /// The system's CAs and these, as PEM. Plain HTTP is accepted on loopback.
     Configured(String),
-    /// Any server. This is only for a command that neither sends nor receives a secret or a CA.
+    /// Any server. The user must ask for this, and the command must exchange no secret and no CA.
     Unverified,
 }
 

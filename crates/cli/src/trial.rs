@@ -1,7 +1,6 @@
 //! `hearth try`: creates a function, invokes it and deletes it. This shows whether a cluster works.
 //!
-//! The command sends signed requests, so it needs no CA and the secret stays on its machine. `helm
-//! test` runs it in a pod, and `make test SUITE=kubernetes` uses it to generate load.
+//! `helm test` runs it in a pod, and `make test SUITE=kubernetes` uses it to generate load.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -51,6 +50,10 @@ pub(crate) struct TryArgs {
     /// Invoke the function repeatedly for this duration, or until Ctrl-C. [default: invoke once]
     #[arg(long = "for", value_name = "TIME")]
     time: Option<HumanDuration>,
+    /// Do not verify the gateway's certificate. The secret key is not sent, but a false gateway
+    /// could fake the result and replay the requests.
+    #[arg(long)]
+    no_verify_ssl: bool,
 }
 
 /// A gateway, and the credentials for it.
@@ -68,7 +71,12 @@ struct TrialResults {
 
 pub(crate) async fn run(args: TryArgs) -> anyhow::Result<()> {
     let node_env = NodeEnv::system();
-    let client = AwsClient::as_root(args.gateway, &Trust::Unverified).await?;
+    let trust = if args.no_verify_ssl {
+        Trust::Unverified
+    } else {
+        Trust::configured()?
+    };
+    let client = AwsClient::as_root(args.gateway, &trust).await?;
     let client = client.in_cluster_region();
     let gateway = GatewayTarget { client };
     let name = format!("hearth-try-{:016x}", node_env.random.u64());

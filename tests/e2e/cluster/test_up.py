@@ -92,6 +92,10 @@ def test_try_shows_whether_a_cluster_works(cluster):
     gateway = info["endpoint"].removeprefix("http://")
     done = hearth("try", "--gateway", gateway, env=env)
     assert done.returncode == 0 and "1 invocations, 0 failed" in done.stdout, done.stderr
+    secure = ("try", "--gateway", f"https://{gateway}")
+    refused(hearth(*secure, env=env), "no verified TLS connection")
+    done = hearth(*secure, "--no-verify-ssl", env=env)
+    assert done.returncode == 0, done.stderr
     done = hearth("try", env=cluster.env())
     assert done.returncode == 0, f"with the variables of AWS clients: {done.stderr}"
     done = hearth("try", "--gateway", gateway, "--for", "1s", env=env)

@@ -23,6 +23,8 @@ spec:
       command: [hearth, try]
       args:
         - --gateway={{ include "hearth.fullname" . }}:{{ .Values.gateway.service.port }}
+        # The clients' CA is created by the cluster, so the chart cannot give it to this pod.
+        - --no-verify-ssl
         - --runtime={{ .Values.test.runtime }}
       env:
         - name: HEARTH_ACCESS_KEY_ID
