@@ -91,7 +91,12 @@ async fn from_text(text: &str, variables: &Variables, region: &str) -> anyhow::R
     let Some(encrypted) = text.trim().strip_prefix(ENCRYPTED_PREFIX) else {
         return Ok(text.parse::<MasterKey>()?);
     };
-    let kms = Kms::new(&kms_endpoint(variables), region, &NodeEnv::system())?;
+    let endpoint = kms_endpoint(variables);
+    anyhow::ensure!(
+        !is_remote_plain_http(&endpoint.url),
+        "HEARTH_KMS_URL must begin with https:// beyond loopback, because the response has the master key"
+    );
+    let kms = Kms::new(&endpoint, region, &NodeEnv::system())?;
     let decrypted = Box::pin(kms.decrypt(encrypted)).await;
     let decrypted = decrypted.context("decrypting the master key at HEARTH_KMS_URL")?;
     Ok(decrypted.parse::<MasterKey>()?)
@@ -105,5 +110,34 @@ fn kms_endpoint(variables: &Variables) -> EndpointOptions {
         access_key_id: value("HEARTH_KMS_ACCESS_KEY_ID"),
         secret_access_key: Secret(value("HEARTH_KMS_SECRET_ACCESS_KEY")),
         ..EndpointOptions::default()
+    }
+}
+
+/// Whether a URL leads to another machine without TLS.
+fn is_remote_plain_http(url: &str) -> bool {
+    let Ok(parsed) = reqwest::Url::parse(url) else {
+        return !url.is_empty();
+    };
+    parsed.scheme() != "https"
+        && !parsed
+            .host_str()
+            .is_some_and(crate::connection::is_loopback)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_key_service_needs_tls_beyond_loopback() {
+        for (url, expected) in [
+            ("https://kms.example.com", false),
+            ("http://127.0.0.1:1", false),
+            ("HTTP://10.0.0.1:1", true),
+            ("http://localhost@example.com", true),
+            ("kms.example.com", true),
+        ] {
+            assert_eq!(is_remote_plain_http(url), expected, "{url}");
+        }
     }
 }
