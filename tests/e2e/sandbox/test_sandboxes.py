@@ -6,13 +6,14 @@ import contextlib
 import glob
 import os
 import pathlib
+import shutil
 import subprocess
 
 import pytest
 
 from support.accounts import accounts, create_account
+from support.harness import HEARTH, Cluster, alive, create, invoke, is_frozen, until
 from support.harness import RUNTIMES as PACKS
-from support.harness import Cluster, alive, create, invoke, is_frozen, until
 
 RUNTIMES = {"runc": "/usr/sbin/runc", "gvisor": f"{PACKS}/gvisor/root/usr/bin/runsc"}
 
@@ -156,6 +157,16 @@ def test_a_clusters_minimum_and_a_reserved_worker(tmp_path):
         assert len(users) >= 2 and "0" not in users, users
         until(lambda: theirs.get_function_configuration(FunctionName="f")["State"] == "Failed", "no worker for red")
         assert "reserved for other accounts" in theirs.get_function_configuration(FunctionName="f")["StateReason"]
+
+        # A restore without the option keeps the minimum.
+        data, backup, restored = tmp_path / "data", tmp_path / "backup.tar", tmp_path / "restored"
+        subprocess.run([HEARTH, "backup", backup, "--data-dir", data], check=True, timeout=60)
+        cluster.stop()
+        restored.mkdir()
+        subprocess.run([HEARTH, "restore", backup, "--data-dir", restored / "data"], check=True, timeout=60)
+        shutil.copy(data / "master.key", restored / "data")
+        cluster = Cluster(restored).start()
+        until(lambda: has_own_kernel(cluster.client(), "f"), "gVisor after the restore")
 
         # Only an explicit option lowers the minimum.
         for flags, expected in (([], True), (["--sandbox", "native"], False)):
