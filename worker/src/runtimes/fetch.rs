@@ -19,6 +19,9 @@ use super::recipe::{MavenArtifact, NpmPackage};
 const NPM_ADVICE: &str = "this runtime has packages from npm, and is built with npm's client; install it (Debian: npm) and try again";
 const MAVEN_ADVICE: &str = "this runtime has packages from Maven's repositories, and is built with Maven; install it (Debian: maven) and try again";
 
+/// The goal that downloads the artifacts. Without a version, Maven may choose the newest plugin.
+const MAVEN_GOAL: &str = "org.apache.maven.plugins:maven-dependency-plugin:2.8:copy-dependencies";
+
 /// The number of concurrent npm clients. Each client fetches one package after the other.
 const NPM_CLIENTS: usize = 4;
 
@@ -117,7 +120,7 @@ pub(super) async fn maven(
         .args([
             "--batch-mode",
             "--quiet",
-            "dependency:copy-dependencies",
+            MAVEN_GOAL,
             "-DexcludeTransitive=true",
         ])
         .arg(format!("-DoutputDirectory={}", downloads.display()));
