@@ -16,7 +16,18 @@ use tokio::process::Command;
 
 /// The user and group of installers. Debian reserves the number, so no file or service has it, and
 /// the usual id range of a container includes it.
-const INSTALLER_ID: u32 = 65_533;
+pub const INSTALLER_ID: u32 = 65_533;
+
+/// The shell script that mounts a directory at `input`, and then runs a command as another user.
+/// The arguments are the directory, the user's id, and the command.
+const MOUNT_INPUT: &str = r#"
+set -e
+mkdir -p input
+mount --bind -o ro "$1" input
+id=$2
+shift 2
+exec setpriv --reuid="$id" --regid="$id" --clear-groups --no-new-privs "$@"
+"#;
 
 /// The variables that name mirrors, proxies and CAs, in upper case and separated by spaces.
 const MIRROR_VARIABLES: &str = "HTTP_PROXY HTTPS_PROXY ALL_PROXY NO_PROXY SSL_CERT_FILE \
@@ -106,6 +117,33 @@ impl Installer {
 
     /// Returns a confined command, whose output is captured.
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = self.isolated_command(program);
+        if let Some(id) = self.id {
+            // This also drops the supplementary groups.
+            command.uid(id).gid(id);
+        }
+        command
+    }
+
+    /// Returns the path at which [`Self::command_with_input`] shows its directory.
+    pub fn input_dir(&self) -> PathBuf {
+        self.dir().join("input")
+    }
+
+    /// Returns a confined command that can read the directory at the absolute path `input`, even if
+    /// its parents are closed to other users. The caller adds the program and its arguments. The
+    /// command fails unless this process is root.
+    pub fn command_with_input(&self, input: &Path) -> Command {
+        let mut command = self.isolated_command("unshare");
+        command
+            .args(["--mount", "sh", "-c", MOUNT_INPUT, "sh"])
+            .arg(input)
+            .arg(INSTALLER_ID.to_string());
+        command
+    }
+
+    /// Returns a command with the installer's directory and variables, but this process's user.
+    fn isolated_command(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new(program);
         command
             .env_clear()
@@ -118,10 +156,6 @@ impl Installer {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .kill_on_drop(true);
-        if let Some(id) = self.id {
-            // This also drops the supplementary groups.
-            command.uid(id).gid(id);
-        }
         command
     }
 }

@@ -2,10 +2,13 @@
 //! `/proc`, the host's `/dev` and an empty `/tmp`. The working directory is `/tmp/work`. In the
 //! chroot with the build tools, the future root of the pack is `/tmp/root`. All processes terminate
 //! when the program or the installer exits.
+//!
+//! The programs run as the installers' user, who owns the build's files until [`reclaim`].
 
 use std::path::Path;
 use std::process::Stdio;
 
+use hearth_node::installer::INSTALLER_ID;
 use tokio::process::Command;
 
 use super::build_dir::BuildDir;
@@ -20,11 +23,12 @@ pub(super) const ADVICE: &str =
 /// let SIGTERM terminate the program if that were process 1.
 ///
 /// The arguments are the chroot directory, the working directory, the pack's root or nothing, the
-/// function's code or nothing, and then the command.
+/// function's code or nothing, the user's id, and then the command.
 const ENTER: &str = r#"
 set -e
-tree=$1 work=$2 root=$3 task=$4
-shift 4
+tree=$1 work=$2 root=$3 task=$4 id=$5
+shift 5
+chown -R -h --from=0:0 "$id:$id" "$tree" "$work" ${root:+"$root"}
 mount --bind "$tree" "$tree"
 mount -t proc proc "$tree/proc"
 mount --rbind /dev "$tree/dev"
@@ -33,12 +37,12 @@ mkdir "$tree/tmp/work"
 mount --bind "$work" "$tree/tmp/work"
 if [ -n "$root" ]; then mkdir "$tree/tmp/root"; mount --bind "$root" "$tree/tmp/root"; fi
 if [ -n "$task" ]; then mount --bind "$task" "$tree/var/task"; fi
-chroot "$tree" "$@" || exit $?
+setpriv --no-new-privs chroot --userspec="$id:$id" --groups="$id" "$tree" "$@" || exit $?
 exit 0
 "#;
 
 /// Returns a command that runs a program in the chroot `tree`. The caller adds the arguments.
-/// `task` becomes `/var/task`.
+/// `task` becomes `/var/task`. Call [`reclaim`] after the program has exited.
 pub(super) fn command(work: &BuildDir, tree: BuildTree, task: Option<&Path>) -> Command {
     let (tree, root) = match tree {
         BuildTree::Root => (work.root(), None),
@@ -60,6 +64,7 @@ pub(super) fn command(work: &BuildDir, tree: BuildTree, task: Option<&Path>) -> 
         .arg(work.work())
         .arg(root.unwrap_or_default())
         .arg(task.unwrap_or_else(|| Path::new("")))
+        .arg(INSTALLER_ID.to_string())
         .env_clear()
         .env(
             "PATH",
@@ -82,5 +87,15 @@ pub(super) async fn script(
     command.args(["/bin/bash", "-euo", "pipefail", "-c"]);
     command.arg(format!("cd /tmp/work\n{}", step.script));
     run(&mut command, &step.step, ADVICE).await?;
+    reclaim(work).await
+}
+
+/// Returns the build's files to root. The kernel then also clears their set-user-ID bits.
+pub(super) async fn reclaim(work: &BuildDir) -> Result<(), InstallError> {
+    let mut command = Command::new("chown");
+    command
+        .args(["-R", "-h", &format!("--from={INSTALLER_ID}"), "0:0"])
+        .arg(&work.dir);
+    run(&mut command, "changing the owner of the files", ADVICE).await?;
     Ok(())
 }

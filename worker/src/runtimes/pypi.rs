@@ -3,23 +3,24 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Stdio;
 
+use hearth_node::installer::Installer;
 use tokio::process::Command;
 
 use super::build_dir::BuildDir;
 use super::chroot;
-use super::command::{fetch, run};
+use super::command::{fetch, installer, run};
 use super::debian::{Apt, extract};
-use super::install::{InstallError, disk, write};
+use super::install::{InstallError, disk};
 use super::recipe::{BuildTree, Pypi};
 use super::root::create_skeleton;
 
 const ADVICE: &str = "the recipe's interpreter does not start on this host";
 
-/// Returns the command of an interpreter of `root` on the host. It runs with the root's libraries,
-/// and not with the host's.
-fn python(root: &Path, program: &str) -> Command {
+/// Returns a confined command for an interpreter in the directory `tree` of the build directory. It
+/// runs on the host, but with the tree's libraries.
+fn python(installer: &Installer, build_dir: &Path, tree: &Path, program: &str) -> Command {
+    let root = installer.input_dir().join(tree);
     let libraries = [
         "usr/lib/x86_64-linux-gnu",
         "usr/lib/aarch64-linux-gnu",
@@ -28,26 +29,35 @@ fn python(root: &Path, program: &str) -> Command {
     .map(|dir| root.join(dir).display().to_string())
     .join(":");
     let loader = ["lib64/ld-linux-x86-64.so.2", "lib/ld-linux-aarch64.so.1"]
-        .iter()
-        .map(|path| root.join(path))
-        .find(|path| path.exists());
-    let program = root.join(program);
-    let mut command = match loader {
-        Some(loader) => {
-            let mut command = Command::new(loader);
-            command.arg("--library-path").arg(libraries).arg(program);
-            command
-        }
-        None => Command::new(program),
-    };
+        .into_iter()
+        .find(|path| build_dir.join(tree).join(path).exists());
+    let mut command = installer.command_with_input(build_dir);
+    if let Some(loader) = loader {
+        command.arg(root.join(loader));
+        command.arg("--library-path").arg(libraries);
+    }
     command
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
+        .arg(root.join(program))
         .env("PYTHONHOME", root.join("usr"))
-        .env_remove("PYTHONPATH")
         .env("PYTHONNOUSERSITE", "1")
         .env("PYTHONDONTWRITEBYTECODE", "1");
     command
+}
+
+/// Returns a path in the build directory, relative to that directory.
+fn relative<'a>(work: &BuildDir, path: &'a Path) -> &'a Path {
+    path.strip_prefix(&work.dir).unwrap_or(path)
+}
+
+/// Adds what pip has installed to a directory of the build. The copies belong to root.
+async fn copy_installed(from: &Path, to: &Path) -> Result<(), InstallError> {
+    fs::create_dir_all(to).map_err(disk(to))?;
+    let mut command = Command::new("cp");
+    command
+        .args(["--recursive", "--no-dereference", "--no-target-directory"])
+        .args([from, to]);
+    run(&mut command, "copying the packages from PyPI", ADVICE).await?;
+    Ok(())
 }
 
 /// Installs the requirements. All their digests must match.
@@ -81,10 +91,13 @@ pub(super) async fn install(work: &BuildDir, apt: &Apt, pypi: &Pypi) -> Result<(
             output: format!("{} holds no pip wheel", pypi.pip_package),
         });
     };
+    let build_dir = std::path::absolute(&work.dir).map_err(disk(&work.dir))?;
     for (target, requirements) in pypi.targets() {
-        let list = work.dir.join("requirements.txt");
-        write(&list, requirements.join("\n").as_bytes())?;
-        let mut command = python(&tree, &pypi.python);
+        let installer = installer()?;
+        let list = installer.write("requirements.txt", requirements.join("\n").as_bytes());
+        list.map_err(disk(installer.dir()))?;
+        let mut command = python(&installer, &build_dir, relative(work, &tree), &pypi.python);
+        let wheel = installer.input_dir().join(relative(work, &wheel));
         command
             .arg(wheel.join("pip"))
             .args([
@@ -102,11 +115,9 @@ pub(super) async fn install(work: &BuildDir, apt: &Apt, pypi: &Pypi) -> Result<(
                 "--root-user-action",
                 "ignore",
             ])
-            .arg("--target")
-            .arg(base.join(target))
-            .arg("--requirement")
-            .arg(&list);
+            .args(["--target", "installed", "--requirement", "requirements.txt"]);
         fetch(&mut command, "PyPI", &names(requirements), ADVICE).await?;
+        copy_installed(&installer.dir().join("installed"), &base.join(target)).await?;
     }
     Ok(())
 }
@@ -143,5 +154,5 @@ pub(super) async fn compile(work: &BuildDir, pypi: &Pypi) -> Result<(), InstallE
         .args(pypi.targets().map(|(target, _)| format!("/{target}")))
         .arg("/usr/lib");
     run(&mut command, "compiling", chroot::ADVICE).await?;
-    Ok(())
+    chroot::reclaim(work).await
 }

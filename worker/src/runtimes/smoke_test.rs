@@ -109,6 +109,7 @@ pub(super) async fn run(
     if let Some(problem) = api.problem() {
         return Err(failed(format!("{problem}\n{}", message(&output))));
     }
+    chroot::reclaim(work).await?;
     match &plan.makes {
         Some(path) if !work.root().join(path).is_file() => {
             Err(failed(format!("it left no {path}\n{}", message(&output))))
