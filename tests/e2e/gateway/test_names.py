@@ -273,6 +273,10 @@ def test_a_cluster_works_without_plain_http(tmp_path, monkeypatch):
         assert cluster.console_link().startswith(cluster.console_url())
         assert hearth(cluster, "ca", "export").stdout == ca.read_text()
         subprocess.run([HEARTH, "accounts", "create", "a"], env=cluster.env(), check=True, capture_output=True)
+        for flags, scheme in (([], "https:"), (["--plain-http"], "http:")):
+            cluster.stop()
+            cluster = Cluster(tmp_path, extra=flags).start()
+            assert cluster.info["endpoint"].startswith(scheme)
     finally:
         cluster.stop()
 

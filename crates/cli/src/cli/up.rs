@@ -180,9 +180,12 @@ pub(crate) struct UpArgs {
         help_heading = "Security"
     )]
     pub(crate) tls_key: Option<PathBuf>,
-    /// Serve clients only with TLS, also on loopback.
+    /// Serve clients only with TLS, also on loopback. The cluster keeps this until --plain-http.
     #[arg(long, help_heading = "Security")]
     pub(crate) no_plain_http: bool,
+    /// Serve plain HTTP again, after an earlier start with --no-plain-http.
+    #[arg(long, conflicts_with = "no_plain_http", help_heading = "Security")]
+    pub(crate) plain_http: bool,
     /// TLS between nodes.
     #[arg(long, value_enum, default_value = "on", help_heading = "Security")]
     pub(crate) tls: UpTls,

@@ -37,6 +37,8 @@ use crate::trust::ca::{CaDir, ensure_issued};
 
 /// The ports on which web frameworks in functions usually listen.
 const FUNCTION_PORTS: [u16; 4] = [3000, 5000, 8000, 8080];
+/// The file in the data directory that exists while plain HTTP is off.
+const NO_PLAIN_HTTP_FILE: &str = "no-plain-http";
 
 /// Runs the cluster until Ctrl-C or SIGTERM.
 pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
@@ -56,6 +58,7 @@ pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
     let data_dir = open_data_dir(&args.data_dir)?;
     let is_watched = screen::is_watched(&args);
     let telemetry = start_log(&args, is_watched)?;
+    remember_plain_http(&mut args).context("storing the choice of plain HTTP")?;
     let known = args.data_dir.join("cluster.json").exists();
     let cluster = plan_cluster(&args, &node_env)?;
     check_free(&cluster, known, &node_env).await?;
@@ -107,6 +110,19 @@ pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
     telemetry.shutdown().await;
     drop(data_dir);
     outcome
+}
+
+/// Applies an earlier `--no-plain-http`, so that a start without the flag does not weaken the cluster.
+fn remember_plain_http(args: &mut UpArgs) -> std::io::Result<()> {
+    let marker = args.data_dir.join(NO_PLAIN_HTTP_FILE);
+    if args.no_plain_http {
+        return hearth_node::data_dir::write_atomic(&marker, b"", 0o600);
+    }
+    if args.plain_http && marker.try_exists()? {
+        std::fs::remove_file(&marker)?;
+    }
+    args.no_plain_http = marker.try_exists()?;
+    Ok(())
 }
 
 /// Empties the file to which nodes append their notices, and opens it for reading.
