@@ -24,6 +24,7 @@ import pytest
 from machines import site
 from support.harness import ROOT, Threads, create, invoke, until
 from support.namespaces import inside
+from support.principals import error_of
 
 PACKAGE = pathlib.Path(os.environ["HEARTH_PACKAGE"])
 GUIDE = (ROOT / "docs/operate/install.md").read_text()
@@ -265,6 +266,28 @@ def test_a_machine_is_powered_off_under_load_and_a_fourth_joins(three):
     assert members(first) == [11, 12, 13, 21, 22, 23, 41, 42, 43]
 
 
+def test_both_keys_are_rotated_as_documented(three):
+    """The tests below restart all nodes, and let another machine join."""
+    first, *others = machines = [three[number] for number in (1, 2, 4)]
+    old = re.findall(r"(?:MASTER_KEY|SECRET_ACCESS_KEY)=(\S+)", first.file("/etc/hearth/secrets").read_text())
+    with Load(three, [1, 2, 4]) as load:
+        load.proceed()
+        runs = [first.run("hearth master-key rotate"), *(one.run("hearth master-key show") for one in others)]
+        load.proceed()
+    load.assert_all_events_ran()
+    assert load.failures == []
+    assert ["No controller accepts a former" in run.stderr for run in runs] == [False, False, True]
+
+    first.run("hearth root-key rotate")
+    for machine in others:
+        machine.run("hearth root-key show")
+    [secrets] = {machine.file("/etc/hearth/secrets").read_text() for machine in machines}
+    assert len(old) == 2 and not any(key in secrets for key in old)
+    with inside(three.office):
+        until(lambda: error_of(three.client(2).list_functions)[0], "the former root key is rejected")
+    three.secrets = dict(re.findall(r"export (\w+)=(\S+)", first.run("hearth context env").stdout))
+
+
 def test_all_machines_are_upgraded_under_load(three):
     machines = [three[number] for number in (1, 2, 4)]
     has_new_version = all([replace_executable(machine, "0.1.1") for machine in machines])
@@ -369,10 +392,13 @@ def test_a_cluster_with_other_settings_is_created_and_deleted(three):
     flags = (
         "--name lab --region eu-west-1 --account-id 123456789012 --port 443 --domain lab.example --options options.toml"
     )
+    flags += " --sandbox gvisor"
     machine.rejects(f"hearth init {flags}", "raft.election_timeout")
     machine.run("sed -i s/1s/500ms/ options.toml")
     machine.run(f"hearth init {flags}")
     assert "1 invocations, 0 failed" in machine.run("hearth try").stdout
+    with machine.start("hearth try --for 10s"):
+        until(lambda: machine.run("grep -qsa '^runsc-sandbox' /proc/[0-9]*/cmdline"), "the function runs in gVisor")
     assert "lab.example does not resolve" in machine.run("hearth doctor").stdout
     journal = machine.run("journalctl -o cat -u hearth@controller").stdout
     assert int(re.findall(r'"lease_ms":(\d+)', journal)[-1]) > 2000

@@ -1,5 +1,7 @@
 """A release from its installation to its end, on a real cluster (`make test SUITE=kubernetes`)."""
 
+import re
+
 import pytest
 
 from chart import CHART, PORT, ROLES, Load, client, run
@@ -48,6 +50,21 @@ def test_a_rollback_leaves_changed_credentials(release):
     release.rolled_out()
     assert release.secrets() == changed
     assert "1 invocations, 0 failed" in release.test()
+
+
+def test_both_keys_and_the_labels_of_workers_are_changed_as_documented(release):
+    release.change("hearth-root", "master-key", release.operate("master-key rotate").strip())
+    release.operate("master-key retire")
+    root_key = dict(re.findall(r"AWS_(\w+)=(\S+)", release.operate("root-key rotate")))
+    for name, value in root_key.items():
+        release.change("hearth-root", name.lower().replace("_", "-"), value)
+    # This restarts the controllers too, which then have only the new master key.
+    release.set("worker.labels.zone=a")
+    assert "zone=a" in release.operate("nodes")
+    assert len(root_key) == 2 and "1 invocations, 0 failed" in release.test()
+    release.helm("rollback", "hearth")
+    release.rolled_out()
+    assert "zone=a" not in release.operate("nodes")
 
 
 def test_a_chart_rendered_without_a_cluster_keeps_the_secrets(release):
