@@ -17,7 +17,7 @@ pub(crate) fn check_name(revocations: &Revocations, role: &str, id: u64) -> Resu
         return Ok(());
     }
     Err(Status::permission_denied(format!(
-        "{role}/{id} was removed from this cluster: use another id, or run `hearth revoke {role} {id} --undo`"
+        "{role}/{id} was removed from this cluster, and its certificates are revoked: use another id, or run `hearth revoke {role} {id} --undo`"
     )))
 }
 

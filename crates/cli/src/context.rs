@@ -144,7 +144,7 @@ impl ClusterContext {
 
     fn require() -> anyhow::Result<Self> {
         Self::find()?.context(
-            "there is no context: run `hearth init`, `hearth join` or `hearth context import` first",
+            "there is no context: run `hearth init`, `hearth join` or `hearth context import` first. `hearth up` needs none",
         )
     }
 
@@ -349,7 +349,9 @@ fn variables(context: &ClusterContext) -> anyhow::Result<String> {
 }
 
 async fn export() -> anyhow::Result<String> {
-    let context = ClusterContext::local()?.context("run this on a machine with a controller")?;
+    let context = ClusterContext::local()?.context(
+        "run this on a machine with a controller of `hearth init` or `hearth join`. For `hearth up`, use `hearth ca issue --role operator`",
+    )?;
     let id = crate::trust::revoke::new_operator_id();
     let operator = context.issue(id, NodeEnv::system().clock.unix_ms(), EXPORTED_LIFE)?;
     let (_, channel) = members::find(&MembersArgs::of_this_machine()).await?;

@@ -164,6 +164,12 @@ pub(crate) async fn find(at: &MembersArgs) -> anyhow::Result<(String, ClusterCha
                 }
                 return Ok((addr, channel));
             }
+            Err(status) if status.code() == Code::PermissionDenied => {
+                anyhow::bail!(
+                    "controller {addr} rejects the certificate: {}",
+                    status.message()
+                );
+            }
             Err(status) => last = Some(format!("{addr}: {}", status.message())),
         }
     }

@@ -224,7 +224,8 @@ def test_an_operator_is_revoked_alone(site, tmp_path):
     id = re.search(r"hearth revoke operator (\d+)", issue(site, tmp_path, "--role", "operator").stderr)[1]
     pem = tmp_path / "node.pem"
     assert call(controller(site), pem, "ClusterAdmin/Members").status == OK
-    hearth(site, "revoke", "operator", id)
+    assert "check its digits" in hearth(site, "revoke", "operator", int(id) + 1, check=False).stderr
+    assert "root-key rotate" in hearth(site, "revoke", "operator", id).stderr
     for rpc in all_rpcs():
         assert "was removed" in call(controller(site), pem, rpc).message, rpc
     hearth(site, "revoke", "operator", id, "--undo")

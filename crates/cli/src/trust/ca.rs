@@ -182,6 +182,7 @@ pub(crate) async fn run(command: &CaCommand) -> anyhow::Result<()> {
         } => {
             let id = match (*role, *id) {
                 (NodeRole::Operator, 0) => super::revoke::new_operator_id(),
+                (NodeRole::Operator, id) => super::revoke::check_operator_id(id).map(|()| id)?,
                 (_, id) => id,
             };
             let name = NodeName::new(cluster_id, *role, id)?;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use hearth_node::NodeEnv;
 use hearth_node::grpc::with_deadline;
 use hearth_node::tls::NodeRole;
@@ -13,8 +13,12 @@ use crate::cli::MembersArgs;
 use crate::members;
 
 const DEADLINE: Duration = Duration::from_secs(10);
-/// The number of possible ids of operators. Two certificates are unlikely to get the same one.
-const OPERATOR_IDS: u64 = 1_000_000_000_000;
+/// The number of random ids of operators. Two certificates are unlikely to get the same one.
+const OPERATOR_IDS: u64 = 10_000_000_000;
+/// The largest id that a user may choose. Larger ones are random, and multiples of [`CHECK_FACTOR`].
+const CHOSEN_ID_MAX: u64 = 999_999;
+/// The prime that IBANs use too. A wrong digit or two swapped ones never give another multiple.
+const CHECK_FACTOR: u64 = 97;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct RevokeArgs {
@@ -31,6 +35,9 @@ pub(crate) struct RevokeArgs {
 
 pub(crate) async fn run(args: RevokeArgs) -> anyhow::Result<()> {
     let RevokeArgs { role, id, undo, at } = args;
+    if role == NodeRole::Operator {
+        check_operator_id(id)?;
+    }
     let request = pb::RevokeRequest {
         role: role.to_string(),
         id,
@@ -39,6 +46,9 @@ pub(crate) async fn run(args: RevokeArgs) -> anyhow::Result<()> {
     send(&at, request).await?;
     let state = if undo { "accepted again" } else { "revoked" };
     println!("the certificates of {role} {id} are {state}");
+    if role != NodeRole::Worker && !undo {
+        eprintln!("Their holder may know the root key. Replace it with `hearth root-key rotate`.");
+    }
     Ok(())
 }
 
@@ -52,9 +62,19 @@ pub(crate) async fn send(at: &MembersArgs, request: pb::RevokeRequest) -> anyhow
     }
 }
 
+/// Rejects a mistyped id. The cluster does not know which certificates were issued, so it would
+/// report success.
+pub(crate) fn check_operator_id(id: u64) -> anyhow::Result<()> {
+    ensure!(
+        id <= CHOSEN_ID_MAX || id.is_multiple_of(CHECK_FACTOR),
+        "{id} is not an operator's id: check its digits. An id that you choose has at most six"
+    );
+    Ok(())
+}
+
 /// Returns the id for a new operator's certificate, and tells the user how to revoke it.
 pub(crate) fn new_operator_id() -> u64 {
-    let id = 1 + NodeEnv::system().random.u64() % OPERATOR_IDS;
+    let id = (CHOSEN_ID_MAX + NodeEnv::system().random.u64() % OPERATOR_IDS) * CHECK_FACTOR;
     eprintln!("Keep this command, which revokes the certificate: hearth revoke operator {id}");
     id
 }
