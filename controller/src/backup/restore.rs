@@ -60,7 +60,9 @@ pub enum RestoreError {
     #[error("the metadata of the backup cannot be read")]
     Metadata(#[source] raft::RestoreError),
     /// None of the controller's keys decrypts the metadata.
-    #[error("the backup is encrypted with another key. {KEY_ADVICE}")]
+    #[error(
+        "the backup is encrypted with another key than the configured or generated one. {KEY_ADVICE}"
+    )]
     Key,
     /// The message log has another number of Raft groups than the controller's options.
     #[error("the backup's message log has {0} groups: set `messages.groups` to {0}")]

@@ -146,7 +146,10 @@ struct Account {
 
 /// Returns the storage that an account uses, rounded up, and its quota.
 fn storage_column(used: Option<u64>, quota: Option<u64>) -> String {
-    let used = used.map(|bytes| format!("{}MiB", bytes.div_ceil(1 << 20)));
+    let used = used.map(|bytes| match bytes.div_ceil(1 << 10) {
+        kib @ ..10_240 => format!("{kib}KiB"),
+        kib => format!("{}MiB", kib.div_ceil(1 << 10)),
+    });
     let quota = quota.map_or_else(
         || "fair share".to_owned(),
         |bytes| HumanSize(bytes).to_string(),
