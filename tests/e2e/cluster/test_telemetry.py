@@ -77,8 +77,9 @@ def documented():
     """Metrics that the documents name. What stands before `=` or `::` is a module."""
     root = pathlib.Path(__file__).parents[3]
     text = "".join(file.read_text() for file in [root / "README.md", *(root / "docs").glob("*/*.md")])
-    # This counter has no samples until a worker has recorded usage.
-    return set(re.findall(r"\bhearth_[a-z_]+\b(?!=|::)", text)) - {"hearth_usage_total"}
+    # These counters have no samples before the first usage or snapshot, or without a storage node.
+    absent = {"hearth_usage_total", "hearth_snapstart_events_total", "hearth_storage_requests_total"}
+    return set(re.findall(r"\bhearth_[a-z_]+\b(?!=|::)", text)) - absent
 
 
 @pytest.mark.slow
@@ -96,7 +97,7 @@ def test_metrics_and_health_tell_the_truth(tmp_path):
             found[node["role"], node["id"]] = dict(samples(text))
             assert all(name.startswith("hearth_") for name in found[node["role"], node["id"]]), text
         known = {name.removesuffix("_count") for metrics in found.values() for name in metrics}
-        assert not documented() - known, "documents name metrics that there are not"
+        assert sorted(documented() - known) == [], "the docs name metrics that do not exist"
 
         def leading():
             return [
