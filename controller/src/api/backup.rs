@@ -243,9 +243,8 @@ impl BackupService {
             // during the serialization.
             let mut metadata = machine.freeze();
             if let Some(vault) = keys.map(|keys| keys.master.vault()) {
-                let accounts = functions.accounts().cloned().collect();
                 let (plain, random) = (metadata, self.random.clone());
-                metadata = Box::new(move || backup::encrypt(&plain(), accounts, &vault, &random));
+                metadata = Box::new(move || backup::encrypt(&plain(), &vault, &random));
             }
             MetadataSnapshot {
                 cluster_id: self.cluster_id.clone(),

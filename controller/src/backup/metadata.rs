@@ -1,7 +1,5 @@
-//! The encrypted form of `metadata.json`. A cluster without a key, or an earlier release, writes the
-//! plain snapshot instead.
+//! The encrypted form of `metadata.json`. A cluster without a key writes the plain snapshot instead.
 
-use hearth_core::ids::AccountId;
 use hearth_node::credentials::Vault;
 use hearth_node::random::SharedRandom;
 use serde::{Deserialize, Serialize};
@@ -21,9 +19,6 @@ struct EncryptedMetadata<Text> {
     encrypted: Vec<Text>,
     /// A random id that binds the chunks to this backup.
     id: String,
-    /// The accounts that have functions. They are stored unencrypted, because `hearth restore`
-    /// needs them and has no key.
-    accounts: Vec<AccountId>,
 }
 
 /// Returns the encryption context of a chunk. It contains the backup's id and the chunk's number
@@ -33,12 +28,7 @@ fn purpose(id: &str, number: usize, count: usize) -> String {
 }
 
 /// Encrypts a snapshot with the current master key.
-pub(crate) fn encrypt(
-    snapshot: &[u8],
-    accounts: Vec<AccountId>,
-    vault: &Vault,
-    random: &SharedRandom,
-) -> Vec<u8> {
+pub(crate) fn encrypt(snapshot: &[u8], vault: &Vault, random: &SharedRandom) -> Vec<u8> {
     let (id, chunks) = (random.uuid(), snapshot.chunks(CHUNK_BYTES));
     let count = chunks.len();
     let seal = |(number, chunk)| {
@@ -46,11 +36,7 @@ pub(crate) fn encrypt(
         sealed.expect("the vault has a key, and a chunk is small")
     };
     let encrypted = chunks.enumerate().map(seal).collect();
-    let metadata = EncryptedMetadata::<String> {
-        encrypted,
-        id,
-        accounts,
-    };
+    let metadata = EncryptedMetadata::<String> { encrypted, id };
     serde_json::to_vec(&metadata).expect("texts have no failing serializers")
 }
 
@@ -59,7 +45,7 @@ pub(super) fn decrypt(metadata: Vec<u8>, vault: Option<&Vault>) -> Option<Vec<u8
     if !metadata.starts_with(PREFIX) {
         return Some(metadata);
     }
-    let EncryptedMetadata::<&str> { encrypted, id, .. } = serde_json::from_slice(&metadata).ok()?;
+    let EncryptedMetadata::<&str> { encrypted, id } = serde_json::from_slice(&metadata).ok()?;
     let mut snapshot = Vec::new();
     for (number, chunk) in encrypted.iter().enumerate() {
         snapshot.append(&mut vault?.open(&purpose(&id, number, encrypted.len()), chunk)?);
@@ -67,17 +53,15 @@ pub(super) fn decrypt(metadata: Vec<u8>, vault: Option<&Vault>) -> Option<Vec<u8
     Some(snapshot)
 }
 
-/// Returns the accounts that have functions, and validates as much as is possible without a key.
-pub(super) fn accounts(metadata: &[u8]) -> Result<Vec<AccountId>, RestoreError> {
+/// Validates as much of the metadata as is possible without a key.
+pub(super) fn validate(metadata: &[u8]) -> Result<(), RestoreError> {
     if metadata.starts_with(PREFIX) {
         let parsed = serde_json::from_slice::<EncryptedMetadata<&str>>(metadata);
-        return Ok(parsed
-            .map_err(|error| RestoreError(error.to_string()))?
-            .accounts);
+        return parsed
+            .map(drop)
+            .map_err(|error| RestoreError(error.to_string()));
     }
-    let mut machine = ReplicatedState::default();
-    machine.restore(metadata)?;
-    Ok(machine.state().functions.accounts().cloned().collect())
+    ReplicatedState::default().restore(metadata)
 }
 
 #[cfg(test)]
@@ -89,9 +73,9 @@ mod tests {
     #[test]
     fn only_whole_metadata_is_decrypted_and_only_with_its_key() {
         let snapshot = vec![b'x'; CHUNK_BYTES + 1];
-        let (owners, vault) = (vec![AccountId::platform()], Vault::new(["a"], ""));
-        let metadata = encrypt(&snapshot, owners.clone(), &vault, &SystemRandom::shared());
-        assert_eq!(accounts(&metadata).unwrap(), owners);
+        let vault = Vault::new(["a"], "");
+        let metadata = encrypt(&snapshot, &vault, &SystemRandom::shared());
+        validate(&metadata).unwrap();
         let rotated = Vault::new(["b", "a"], "");
         assert!(decrypt(metadata.clone(), Some(&rotated)) == Some(snapshot));
         assert!(decrypt(metadata.clone(), Some(&Vault::new(["b"], ""))).is_none());

@@ -48,7 +48,7 @@ pub(crate) use stream::{BackupParts, ChunkStream, MetadataSnapshot, file};
 
 use crate::blobs::{BlobError, Digest};
 
-/// The version of the file's layout. A newer version is rejected.
+/// The version of the file's layout. Other versions are rejected.
 pub const FORMAT_VERSION: u32 = 2;
 /// Size of a chunk of a [`Part`] before its encryption, bytes.
 const PART_CHUNK_BYTES: usize = 1 << 20;
@@ -85,9 +85,8 @@ pub struct Manifest {
     pub functions: u64,
     /// The members after the manifest, in order: the metadata, then the blobs by digest.
     pub members: Vec<Member>,
-    /// `None` in format 1.
-    #[serde(default)]
-    pub inventory: Option<Inventory>,
+    /// The keys, the resources, and the parts that follow the members.
+    pub inventory: Inventory,
     /// The number of listed segments that the cluster had lost. The reader counts them.
     #[serde(skip)]
     pub lost_segments: usize,
@@ -200,7 +199,7 @@ impl Manifest {
 
     /// Returns the storage's `REGION:ACCOUNT`, if the backup has the storage.
     pub fn storage_scope(&self) -> Option<&str> {
-        match &self.inventory.as_ref()?.storage {
+        match &self.inventory.storage {
             StorageStatus::Included { scope } => Some(scope),
             StorageStatus::NotConfigured | StorageStatus::Failed { .. } => None,
         }
@@ -210,31 +209,26 @@ impl Manifest {
     pub fn root_account(&self) -> Option<&str> {
         match self.storage_scope() {
             Some(scope) => Some(scope.split_once(':')?.1),
-            None => self.inventory.as_ref()?.management_account.as_deref(),
+            None => self.inventory.management_account.as_deref(),
         }
     }
 
     /// Returns the reason why the backup lacks the storage, if the cluster has one.
     pub fn storage_failure(&self) -> Option<&str> {
-        match &self.inventory.as_ref()?.storage {
+        match &self.inventory.storage {
             StorageStatus::Failed { reason } => Some(reason),
             StorageStatus::Included { .. } | StorageStatus::NotConfigured => None,
         }
     }
 
-    /// Checks that a controller with these options can load the backup. A backup of format 1 does
-    /// not tell.
+    /// Checks that a controller with these options can load the backup.
     pub fn check_options(&self, options: &crate::Options) -> Result<(), RestoreError> {
-        let inventory = self.inventory.as_ref();
-        inventory.map_or(Ok(()), |inventory| inventory.check_options(options))
+        self.inventory.check_options(options)
     }
 
     fn parts(&self) -> impl Iterator<Item = Part> + use<> {
         let storage = self.storage_scope().map(|_| Part::Storage);
-        let groups = self
-            .inventory
-            .as_ref()
-            .map_or(0, |i| i.message_groups.len());
+        let groups = self.inventory.message_groups.len();
         storage.into_iter().chain((0..groups).map(Part::Messages))
     }
 }
@@ -634,18 +628,18 @@ mod tests {
         assert!(!new.data_dir.exists());
     }
 
-    /// The golden backup file was written by the first release with this format, and must never be
-    /// regenerated.
+    /// A backup of format 1 lacks the cluster's keys.
     #[tokio::test]
-    async fn backups_of_format_1_stay_readable() {
+    async fn an_older_format_is_rejected_before_anything_is_written() {
         let golden = include_bytes!("golden/format-1.tar");
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("backup");
         fs::write(&path, golden).unwrap();
         let new = new_cluster(dir.path().join("data"));
-        let restored = restore(&source(&path), &new, &mut |_, _| {}).await.unwrap();
-        assert_eq!(restored.manifest.format_version, 1);
-        assert_eq!(restored.manifest.blobs(), 2);
-        assert_eq!(restored.manifest.applied_index, machine().applied());
+        let error = restore(&source(&path), &new, &mut |_, _| {})
+            .await
+            .unwrap_err();
+        assert!(error_chain(&error).contains("has format 1"), "{error}");
+        assert!(!new.data_dir.exists());
     }
 }

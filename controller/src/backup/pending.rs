@@ -43,9 +43,7 @@ pub(crate) struct PendingRestore {
     pub(super) term: u64,
     /// The log index of the backup.
     pub(super) index: u64,
-    /// `None` for a backup of format 1, which has no messages.
-    #[serde(default)]
-    pub(super) inventory: Option<Inventory>,
+    pub(super) inventory: Inventory,
     #[serde(skip)]
     pub(super) metadata: Vec<u8>,
 }
@@ -104,9 +102,7 @@ impl PendingRestore {
 
     /// Checks that the backup fits the options, and decrypts the metadata in memory.
     pub(crate) fn decrypt(&mut self, options: &Options) -> Result<(), RestoreError> {
-        if let Some(inventory) = &self.inventory {
-            inventory.check_options(options)?;
-        }
+        self.inventory.check_options(options)?;
         let vault = encryption::vault(options);
         let decrypted = metadata::decrypt(std::mem::take(&mut self.metadata), vault.as_ref());
         self.metadata = decrypted.ok_or(RestoreError::Key)?;
@@ -159,9 +155,7 @@ impl PendingRestore {
         storage: &Arc<dyn Storage>,
         vault: Option<Vault>,
     ) -> Result<usize, RestoreError> {
-        let Some(inventory) = &self.inventory else {
-            return Ok(0);
-        };
+        let inventory = &self.inventory;
         let vault = vault.filter(|_| inventory.key_ring.is_some()).map(Arc::new);
         let (log_dir, count) = (
             dir.join(crate::messages::PATH),

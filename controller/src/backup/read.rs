@@ -30,8 +30,8 @@ pub enum VerifyError {
     /// The file does not begin like a backup.
     #[error("this is no backup of hearth, or its beginning is damaged")]
     NoBackup,
-    /// The file has this newer format version, which this release cannot read.
-    #[error("the backup has format {0}, this release reads up to {FORMAT_VERSION}")]
+    /// The file has this format version, which this release cannot read.
+    #[error("the backup has format {0}, this release reads only format {FORMAT_VERSION}")]
     Format(u32),
     /// The file does not match its digest, so it has changed since it was written.
     #[error("the backup is damaged or truncated: its content does not have the digest at its end")]
@@ -105,7 +105,7 @@ impl BackupReader {
         // The version is checked first, because a later format may differ in everything else.
         let ManifestVersion { format_version } =
             serde_json::from_slice(&padded[..size]).map_err(|_| VerifyError::NoBackup)?;
-        if !(1..=FORMAT_VERSION).contains(&format_version) {
+        if format_version != FORMAT_VERSION {
             return Err(VerifyError::Format(format_version));
         }
         let manifest: Manifest = serde_json::from_slice(&padded[..size])

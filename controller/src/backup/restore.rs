@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use hearth_core::ids::AccountId;
 use hearth_node::data_dir::{DataDir, DataDirError, DataDirOwner, RestoreMarker};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -43,8 +42,6 @@ pub struct RestoreSummary {
     pub manifest: Manifest,
     /// The cluster's new id.
     pub cluster_id: String,
-    /// Tenants' accounts that have functions.
-    pub accounts: Vec<AccountId>,
 }
 
 /// The reasons why nothing was restored. Display is one line for the operator.
@@ -139,8 +136,7 @@ async fn write(
             synced.map_err(failed(&path))?;
         }
     }
-    let mut accounts = metadata::accounts(&metadata).map_err(RestoreError::Metadata)?;
-    accounts.retain(|account| !account.is_platform());
+    metadata::validate(&metadata).map_err(RestoreError::Metadata)?;
     let cluster_id = new
         .cluster_id
         .as_ref()
@@ -157,8 +153,7 @@ async fn write(
         metadata,
     };
     pending.save(&new.data_dir)?;
-    let inventory = manifest.inventory.as_ref();
-    if let Some(ring) = inventory.and_then(|inventory| inventory.key_ring.as_ref()) {
+    if let Some(ring) = &manifest.inventory.key_ring {
         crate::keys::write_ring(&new.data_dir, ring).map_err(failed(&new.data_dir))?;
     }
     let owner = DataDirOwner {
@@ -171,7 +166,6 @@ async fn write(
     Ok(RestoreSummary {
         manifest,
         cluster_id,
-        accounts,
     })
 }
 

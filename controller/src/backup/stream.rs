@@ -87,7 +87,7 @@ fn written(
         members: std::iter::once(Member::metadata(&metadata))
             .chain(blobs)
             .collect(),
-        inventory: Some(parts.inventory),
+        inventory: parts.inventory,
         lost_segments: 0,
     };
     let prefix = whole(MANIFEST, manifest.encode().into());

@@ -314,7 +314,7 @@ pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     cluster.cluster_id.clone_from(&restored.cluster_id);
     cluster.region.clone_from(&restored.manifest.region);
     let account = args.account_id.as_deref().or(root).map(str::to_owned);
-    if let Some(account) = account.or_else(|| only_account(&restored)) {
+    if let Some(account) = account {
         cluster.account_id = account;
     }
     // Only `hearth up` needs cluster.json. With `--addr`, the restored controller is run by `hearth
@@ -360,15 +360,6 @@ fn check_addr(addr: &str) -> anyhow::Result<()> {
         );
     }
     Ok(())
-}
-
-/// Returns the account that owns the restored functions, if they all belong to one account. Only a
-/// backup of format 1 needs this guess. In a later one, that account could be a member.
-fn only_account(restored: &RestoreSummary) -> Option<String> {
-    match restored.accounts.as_slice() {
-        [account] if restored.manifest.inventory.is_none() => Some(account.to_string()),
-        _ => None,
-    }
 }
 
 /// Returns the instructions that the operator sees after a restore. With `--addr` the controller is

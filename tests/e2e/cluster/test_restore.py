@@ -3,13 +3,11 @@
 import concurrent.futures
 import dataclasses
 import datetime
-import hashlib
 import json
 import os
 import pathlib
 import shutil
 import subprocess
-import tarfile
 import time
 
 import aws_durable_execution_sdk_python
@@ -54,22 +52,6 @@ def handler(event, context):
     before = context.step(lambda _: time.time(), name="before")
     context.wait(Duration.from_seconds(event["seconds"]), name="sleep")
     return [before, context.step(lambda _: time.time(), name="after")]
-"""
-CALLER = """
-from aws_durable_execution_sdk_python import durable_execution
-
-@durable_execution
-def handler(event, context):
-    return context.invoke("callee", {"n": 1}, name="callee")
-"""
-# It responds only in a cluster that has the queue `go`.
-CALLEE = """
-import boto3, time
-
-def handler(event, context):
-    while not boto3.client("sqs").list_queues(QueueNamePrefix="go").get("QueueUrls"):
-        time.sleep(0.5)
-    return event
 """
 SLEEP_SECONDS = 30
 LOSS_WINDOW_SECONDS = 10
@@ -381,43 +363,6 @@ def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup):
     }
     failures = [f"{name}: {check.exception()!r}" for name, check in checks.items() if check.exception()]
     assert not failures, "\n".join(failures)
-
-
-def as_format_1(file):
-    """Rewrites a backup as an earlier release wrote it: without messages and storage."""
-    whole, parts = file.read_bytes(), []
-    with tarfile.open(file) as archive:
-        for member in archive:
-            header = whole[member.offset : member.offset_data]
-            content = whole[member.offset_data :][: member.size]
-            if member.name == "manifest.json":
-                manifest = {**json.loads(content), "format_version": 1}
-                del manifest["inventory"]
-                content = json.dumps(manifest).encode().ljust(member.size)
-            if member.name == "digest.sha256":
-                content = hashlib.sha256(b"".join(parts)).hexdigest().encode() + b"\n"
-            if not member.name.startswith(("messages/", "storage/")):
-                parts.append(header + content + bytes(-member.size % 512))
-    file.write_bytes(b"".join(parts) + bytes(1024))
-
-
-@pytest.mark.slow
-def test_timers_are_rebuilt_from_a_backup_without_messages(tmp_path, cleanup):
-    old, file = cleanup(Cluster(tmp_path / "old")).start(), tmp_path / "backup.tar"
-    create_role_and_queues(Services(old), "schedule", "rule")
-    create(Services(old)("lambda"), "callee", {"app.py": CALLEE}, role=ROLE, Timeout=300)
-    create_durable(Services(old), "caller", CALLER)
-    caller = start_execution(Services(old), "caller", {}, "ChainedInvokeStarted")
-    execution = start_timers(Services(old))
-    hearth(old, "backup", file)
-    keys, destroyed = destroy(old), time.time()
-    as_format_1(file)
-    new = cleanup(Cluster(tmp_path / "new", gateways=2))
-    assert "queued messages" in restore(file, new, keys)[1]
-    api = Services(new.start())
-    api("sqs").create_queue(QueueName="go")
-    check_timers(api, execution, destroyed)
-    assert result_of(api, caller) == {"n": 1}
 
 
 def test_the_storage_role_is_in_the_backup_and_mappings_survive_its_restore(tmp_path, cleanup):

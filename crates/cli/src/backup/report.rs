@@ -47,27 +47,20 @@ pub(crate) fn contents(manifest: &Manifest, report: Report) -> String {
     ];
     let mut absent = Vec::new();
     let storage = "embedded buckets, tables and streams";
-    if let Some(inventory) = &manifest.inventory {
-        present.extend(resources(inventory));
-        present.push(messages(&inventory.message_groups));
-        match &inventory.storage {
-            StorageStatus::Included { .. } if report == Report::RestoreWithoutStorage => {
-                absent.push(format!(
+    let inventory = &manifest.inventory;
+    present.extend(resources(inventory));
+    present.push(messages(&inventory.message_groups));
+    match &inventory.storage {
+        StorageStatus::Included { .. } if report == Report::RestoreWithoutStorage => {
+            absent.push(format!(
                     "{storage}: run `hearth storage restore` with this backup on the machine with the storage role"
                 ));
-            }
-            StorageStatus::Included { .. } => present.push(storage.to_owned()),
-            StorageStatus::NotConfigured => absent.push(format!(
-                "{storage}: the controllers know no storage node (`backup.storage_address`)"
-            )),
-            StorageStatus::Failed { reason } => absent.push(format!("{storage}: {reason}")),
         }
-    } else {
-        present.push("the resources of all services".to_owned());
-        absent.push(format!(
-            "queued messages, pending events, event archives, Firehose buffers, logs, metrics, the bill, and {storage}: \
-             backups of format 1 lack them"
-        ));
+        StorageStatus::Included { .. } => present.push(storage.to_owned()),
+        StorageStatus::NotConfigured => absent.push(format!(
+            "{storage}: the controllers know no storage node (`backup.storage_address`)"
+        )),
+        StorageStatus::Failed { reason } => absent.push(format!("{storage}: {reason}")),
     }
     if manifest.lost_segments > 0 {
         absent.push(format!(
