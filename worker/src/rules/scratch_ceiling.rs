@@ -1,15 +1,24 @@
 //! The ceilings of the sandboxes' `/tmp` (docs/internals/adr/0068). A ceiling is the size up to which
-//! the kernel lets a sandbox fill its image. The sum of all ceilings must fit on the disk.
+//! the kernel lets a sandbox fill its image. On a tight disk, the sum of all ceilings must fit.
 
 use hearth_node::disk::DiskSpace;
 
+/// A disk with less available space is tight. On a roomier one, writers need seconds to fill it, so
+/// measuring them is enough. Ceilings would there reject fast writers while many sandboxes run.
+const TIGHT_BYTES: u64 = 8 << 30;
+/// The limit on a roomy disk. Sums with it do not overflow.
+const UNLIMITED_BYTES: u64 = u64::MAX / 4;
+
 /// Returns the limit for the sum of all ceilings. `written_bytes` is what the images hold on the disk,
-/// so writes to `/tmp` do not change the result.
+/// so writes to `/tmp` do not change the result on a tight disk.
 ///
 /// An eighth of the space is left to other writers. That is less than an account's share leaves, so
 /// the largest account loses sandboxes before the others lack room. A small part of the reserve
 /// keeps functions with small files working on a full disk.
 pub(crate) fn limit_bytes(mut space: DiskSpace, written_bytes: u64) -> u64 {
+    if space.available_bytes() >= TIGHT_BYTES {
+        return UNLIMITED_BYTES;
+    }
     space.free_bytes = space.free_bytes.saturating_add(written_bytes);
     space.available_bytes() / 8 * 7 + space.reserve_bytes() / 16
 }
@@ -88,7 +97,11 @@ mod tests {
 
     #[test]
     fn a_roomy_disk_gives_each_sandbox_its_whole_size() {
-        let images = settle(50, 100_000 * MIB, false);
+        let space = DiskSpace {
+            total_bytes: 20_000 * MIB,
+            free_bytes: 10_000 * MIB,
+        };
+        let images = settle(2_000, limit_bytes(space, 0), false);
         assert!(images.iter().all(|one| one.ceiling_bytes == 512 * MIB));
     }
 
