@@ -40,6 +40,8 @@ const EXTENSION: &str = "img";
 
 /// The number of attempts to acquire a loop device. Another process can take the free device first.
 const LOOP_ATTEMPTS: u32 = 32;
+/// An allowance for the bitmaps and extents that a ballast writes. They are not the function's data.
+const BALLAST_METADATA_BYTES: u64 = 1 << 20;
 
 /// The pool of images for `/tmp`.
 #[derive(Debug)]
@@ -250,7 +252,7 @@ impl ScratchMount {
         let files = self.ceiling.used_bytes()?;
         let allocated = self.image.written_bytes()?;
         Ok(ScratchUsage {
-            used_bytes: files.max(allocated),
+            used_bytes: files.max(allocated).saturating_sub(BALLAST_METADATA_BYTES),
             pending_bytes: files.saturating_sub(allocated),
         })
     }
