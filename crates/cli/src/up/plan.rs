@@ -191,11 +191,12 @@ pub(crate) fn plan(
                     }
                 }
             };
+            let port = node.addr.port();
             if first_gateway && desired.listen.port() != 0 {
                 node.addr = desired.listen;
-            } else if first_gateway && !free_port(node.addr) {
-                // `--listen` has port 0, which means any free port, and the gateway's stored port
-                // is taken. So pick a new one.
+            } else if first_gateway && !(RANDOM_PORTS.contains(&port) && free_port(node.addr)) {
+                // Port 0 keeps only a random port. A well-known one may be free now, and be taken
+                // by another cluster that starts at the same time.
                 node.addr = pick_port(desired.listen, &mut taken, &mut free_port, &mut draw)?;
             }
             nodes.push(node);
@@ -289,8 +290,11 @@ fn count(
     }
 }
 
-/// Returns a free port below Linux's ephemeral range (32768 and up), so that no outgoing connection
-/// takes the port while its node is down.
+/// These ports are below Linux's ephemeral range (32768 and up), so that no outgoing connection
+/// takes a port while its node is down.
+const RANDOM_PORTS: std::ops::Range<u16> = 15_000..32_000;
+
+/// Returns a free one of [`RANDOM_PORTS`].
 fn pick_port(
     listen: SocketAddr,
     taken: &mut BTreeSet<u16>,
@@ -298,7 +302,8 @@ fn pick_port(
     draw: &mut impl FnMut() -> u64,
 ) -> Result<SocketAddr, PlanError> {
     for _ in 0..200 {
-        let port = 15_000 + u16::try_from(draw() % 17_000).expect("less than 17,000");
+        let offset = draw() % u64::from(RANDOM_PORTS.end - RANDOM_PORTS.start);
+        let port = RANDOM_PORTS.start + u16::try_from(offset).expect("an offset within the range");
         let addr = SocketAddr::new(listen.ip(), port);
         if !taken.contains(&port) && free_port(addr) {
             taken.insert(port);
@@ -435,21 +440,21 @@ mod tests {
         assert!(first.nodes.iter().all(|n| more.nodes.contains(n)));
     }
 
-    /// A restored cluster has the default port, and another cluster on the machine may use it.
+    /// A restored cluster has the default port, and another cluster on the machine may want it.
     #[test]
-    fn port_0_finds_a_free_port_for_a_cluster_whose_own_is_taken() {
-        let first = build(&desired(), None).unwrap();
+    fn port_0_keeps_only_a_random_port_that_is_free() {
         let any = ClusterSpec {
             listen: "127.0.0.1:0".parse().unwrap(),
             ..desired()
         };
-        let port = |taken| {
+        let restart = |cluster: &ClusterPlan, taken, draw| {
             let is_free = |addr: SocketAddr| addr.port() != taken;
-            let planned = plan(&any, Some(first.clone()), is_free, || 100).unwrap();
-            planned.nodes[2].addr.port()
+            plan(&any, Some(cluster.clone()), is_free, || draw).unwrap()
         };
-        assert_eq!(port(1), 9100);
-        assert_eq!(port(9100), 15_100);
+        let moved = restart(&build(&desired(), None).unwrap(), 1, 100);
+        assert_eq!(moved.nodes[2].addr.port(), 15_100);
+        assert_eq!(restart(&moved, 1, 200), moved);
+        assert_eq!(restart(&moved, 15_100, 200).nodes[2].addr.port(), 15_200);
     }
 
     #[test]
