@@ -423,7 +423,6 @@ impl Worker {
             .expect("the options were checked with the same rule");
         let (engine, token) = (Arc::clone(&self.engine), self.streams.clone());
         let invocations = InvocationService::new(engine, &options.server, token);
-        let service = invocations.grpc(&options.server);
         let acceptor = Acceptor {
             cluster_id: options.cluster_id.clone(),
             offers_local: options.local_links,
@@ -435,7 +434,7 @@ impl Worker {
         let logs = LogService::server(engine, &options.server, token);
         let metrics = MetricService::server(Arc::clone(&self.engine), &options.server);
         let mut router = grpc::server(&options.server, &identity);
-        let router = router.add_service(service).add_service(logs);
+        let router = router.add_service(logs);
         let router = router.add_service(metrics);
         let (server, token) = (options.server.clone(), self.streams.clone());
         self.shutdown.spawn("invocations", async move {

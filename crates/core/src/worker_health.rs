@@ -74,8 +74,7 @@ impl HeartbeatInterval {
         Self::of_interval(expected.clamp(HEARTBEAT_MS, HEARTBEAT_MAX_MS))
     }
 
-    /// Returns the heartbeat interval that a gateway requested, clamped to the valid range. A
-    /// gateway of an earlier release sends 0.
+    /// Returns the heartbeat interval that a gateway requested, clamped to the valid range.
     pub fn requested(interval_ms: u64) -> Self {
         Self::of_interval(interval_ms.clamp(HEARTBEAT_MS, HEARTBEAT_MAX_MS))
     }
@@ -146,8 +145,8 @@ pub enum WorkerHealth {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResponseStats {
     heard_at: MonotonicMs,
-    /// The time of the last heartbeat, or `None` before the first. Workers of an earlier release
-    /// send neither heartbeats nor acknowledgements, so for them it stays `None`.
+    /// The time of the last heartbeat, or `None` before the first. A worker in the gateway's
+    /// process sends no heartbeats, so for it this stays `None`.
     heartbeat_at: Option<MonotonicMs>,
     /// The latest expiry time of any lease that the gateway's heartbeat replies have granted.
     lease_until: MonotonicMs,

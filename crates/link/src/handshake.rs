@@ -17,33 +17,30 @@ use tonic::transport::server::Connected as _;
 use crate::local::{self, LocalOffer, NO_TICKET, Ticket};
 use crate::{GatewayLink, Link, Transport, WorkerLink};
 
-/// The first bytes in both directions. They are as long as HTTP/2's preface, so a server that knows
-/// only gRPC rejects them at once.
+/// The first bytes in both directions. The first one differs from that of HTTP/2's preface.
 pub(crate) const PREFACE: &[u8; 24] = b"HEARTH-INVOCATIONS/1\r\n\r\n";
 /// The time limit of a handshake.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
-/// The gRPC method whose callers may open a link.
-const METHOD: &str = "/hearth.internal.v1.Invocations/Exchange";
 
-/// Opens a link on a new connection to a worker. Returns `None` if the worker does not accept it.
-/// The caller then uses gRPC, which an earlier release understands and which explains a rejection.
+/// Opens a link on a new connection to a worker.
 ///
 /// # Errors
-/// The connection failed, or the worker did not respond in time.
-pub async fn connect(mut stream: NetStream, cluster_id: &str) -> io::Result<Option<GatewayLink>> {
+/// The connection failed, or the worker rejected the link or did not respond in time.
+pub async fn connect(mut stream: NetStream, cluster_id: &str) -> io::Result<GatewayLink> {
     let handshake = async {
         let length = u8::try_from(cluster_id.len()).map_err(io::Error::other)?;
         send(&mut stream, &[PREFACE, &[length], cluster_id.as_bytes()]).await?;
-        if read_preface(&mut stream).await.is_err() {
-            return Ok(None);
-        }
+        read_preface(&mut stream).await.map_err(|error| {
+            let reason = format!("the worker did not accept the link; check its log: {error}");
+            io::Error::new(error.kind(), reason)
+        })?;
         let mut ticket: Ticket = NO_TICKET;
         stream.read_exact(ticket.as_flattened_mut()).await?;
         let local = local::connect(&ticket).await;
         let local = local.map(|link| link.authenticated_by(&stream));
         let transport = local.as_ref().map_or(Transport::Network, Link::transport);
         send(&mut stream, &[&[transport as u8]]).await?;
-        Ok(local.or_else(|| Some(Link::socket(transport, stream))))
+        Ok(local.unwrap_or_else(|| Link::socket(transport, stream)))
     };
     timeout(TIMEOUT, handshake).await?
 }
@@ -64,7 +61,7 @@ impl Acceptor {
     pub(crate) async fn accept(&self, mut stream: NetStream) -> io::Result<(WorkerLink, Peer)> {
         let denied = |reason| io::Error::new(ErrorKind::PermissionDenied, reason);
         let peer = stream.connect_info();
-        access::check(&peer.caller, METHOD).map_err(denied)?;
+        access::check_link(&peer.caller).map_err(denied)?;
         read_preface(&mut stream).await?;
         let mut cluster_id = vec![0; stream.read_u8().await?.into()];
         stream.read_exact(&mut cluster_id).await?;

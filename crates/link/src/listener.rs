@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use hearth_node::net::{NetListener, NetStream, Peer};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tracing::debug;
+use tracing::{debug, warn};
 
 use crate::WorkerLink;
 use crate::handshake::{Acceptor, PREFACE, TIMEOUT};
@@ -68,6 +68,9 @@ impl NetListener for LinkListener {
                 Some(done) = self.handshakes.join_next() => match done? {
                     Ok(Connection::Other(stream)) => return Ok(stream),
                     Ok(Connection::Link(link, peer)) => (self.on_link)(link, peer),
+                    Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                        warn!(%error, "a link was rejected");
+                    }
                     Err(error) => debug!(%error, "a handshake failed"),
                 },
                 stream = self.inner.accept(), if has_capacity => {

@@ -42,7 +42,7 @@ async fn pair(transport: Transport) -> (GatewayLink, WorkerLink) {
         return (gateway, offer.accept_socket().unwrap());
     }
     let (stream, mut links) = worker(transport == Transport::InProcess).await;
-    let gateway = connect(stream, "c").await.unwrap().unwrap();
+    let gateway = connect(stream, "c").await.unwrap();
     (gateway, links.recv().await.unwrap())
 }
 
@@ -101,7 +101,8 @@ async fn a_malformed_frame_is_an_error() {
 #[tokio::test]
 async fn a_gateway_of_another_cluster_gets_no_link() {
     let (stream, links) = worker(true).await;
-    assert!(connect(stream, "other").await.unwrap().is_none());
+    let error = connect(stream, "other").await.unwrap_err();
+    assert!(error.to_string().contains("did not accept"), "{error}");
     assert!(links.is_empty());
 }
 

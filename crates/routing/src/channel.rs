@@ -12,8 +12,7 @@ use hearth_node::net::{SharedNet, SingleNodeNet};
 use hearth_node::tls::NodeRole;
 use tonic::Status;
 
-/// The maximum size of a message between nodes. The largest are a page of functions, and an
-/// invocation response that a worker did not split.
+/// The maximum size of a message between nodes. The largest is a page of functions.
 pub const MESSAGE_MAX_BYTES: usize = 16 << 20;
 
 /// The HTTP/2 window of one log stream: the bytes that may be buffered unread. It is small because
@@ -44,13 +43,8 @@ impl Dialer {
         })
     }
 
-    /// Returns a channel to a worker. It connects on first use and reconnects after a disconnect.
-    pub(crate) fn channel(&self, worker: NodeId, addr: &str) -> Result<ClusterChannel, Status> {
-        self.dial(&self.worker_net(worker), addr, &ChannelOptions::default())
-    }
-
-    /// Opens a link to a worker. Returns `None` if the worker accepts only gRPC.
-    pub(crate) async fn link(&self, worker: NodeId, addr: &str) -> io::Result<Option<GatewayLink>> {
+    /// Opens a link to a worker.
+    pub(crate) async fn link(&self, worker: NodeId, addr: &str) -> io::Result<GatewayLink> {
         let limit = ChannelOptions::default().connect_timeout.0;
         let net = self.worker_net(worker);
         let stream = tokio::time::timeout(limit, net.connect(addr)).await??;
@@ -125,12 +119,10 @@ mod tests {
         let (worker, reason) = (NodeId(101), "hearth://c/worker/102 is not worker 101");
         let error = dialer.link(worker, &addr).await.unwrap_err();
         assert_eq!(error.to_string(), reason);
-        for channel in [dialer.logs(worker, &addr), dialer.channel(worker, &addr)] {
-            let mut client = FunctionLogsClient::new(channel.unwrap());
-            let append = client.append(pb::AppendLogEventsRequest::default());
-            let status = with_deadline(append, LONG).await.unwrap_err();
-            assert!(format!("{status:?}").contains(reason), "{status:?}");
-        }
+        let mut client = FunctionLogsClient::new(dialer.logs(worker, &addr).unwrap());
+        let append = client.append(pb::AppendLogEventsRequest::default());
+        let status = with_deadline(append, LONG).await.unwrap_err();
+        assert!(format!("{status:?}").contains(reason), "{status:?}");
     }
 
     #[test]

@@ -2,22 +2,22 @@
 
 use std::collections::HashMap;
 use std::ops::AddAssign;
-use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures::Stream;
+use futures::{StreamExt as _, stream};
+use hearth_link::{Acceptor, IncomingFrames, LinkListener, WorkerLink};
+use hearth_node::NodeEnv;
+use hearth_node::grpc::{self, ClusterIdentity, ServerOptions};
 use hearth_proto::internal::v1 as pb;
 use pb::function_logs_server::FunctionLogsServer;
 use pb::gateway_frame::Frame as In;
-use pb::invocations_server::{Invocations, InvocationsServer};
 use pb::worker_frame::Frame as Out;
 use tokio::sync::{mpsc, watch};
-use tokio_stream::StreamExt;
-use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
-use tonic::{Request, Response, Status, Streaming};
+use tokio_util::sync::CancellationToken;
 
 use super::logs::FakeLogs;
 
@@ -45,8 +45,8 @@ pub(crate) struct FakeWorker {
     pub(crate) starts_hang: AtomicBool,
     /// Whether the worker reports that its disk stalls.
     disk_stalls: AtomicBool,
-    /// Whether the worker sends heartbeats and acknowledges the invocations that it starts. Workers
-    /// of earlier releases do neither.
+    /// Whether the worker sends heartbeats and acknowledges the invocations that it starts.
+    /// Without heartbeats the gateway does not rate its health, so a busy host cannot eject it.
     pub(crate) heartbeats: bool,
     /// Whether gateways cannot reach the worker, while the leader still hears from it.
     pub(crate) out_of_reach: bool,
@@ -68,7 +68,8 @@ struct FunctionCounters {
     received: Mutex<HashMap<String, u64>>,
 }
 
-type Sender = mpsc::Sender<Result<pb::WorkerFrame, Status>>;
+/// The frames to one gateway. `None` closes the link.
+type Sender = mpsc::Sender<Option<pb::WorkerFrame>>;
 
 /// Adds to a function's counter.
 fn add<N: AddAssign + Default>(counts: &Mutex<HashMap<String, N>>, function: String, more: N) {
@@ -107,14 +108,22 @@ impl FakeWorker {
     }
 
     pub(crate) async fn serve(self: Arc<Self>) -> String {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let addr = listener.local_addr().unwrap().to_string();
+        let NodeEnv { net, random, .. } = NodeEnv::system();
+        let listener = net.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let addr = listener.local_addr().to_string();
         let logs = FunctionLogsServer::new(FakeLogs(Arc::clone(&self)));
-        let service = InvocationsServer::new(SharedWorker(self)).max_decoding_message_size(1 << 20);
-        let server = tonic::transport::Server::builder()
-            .add_service(service)
-            .add_service(logs);
-        tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+        let acceptor = Acceptor {
+            cluster_id: "c".to_owned(),
+            offers_local: false,
+            random,
+        };
+        let on_link = move |link, _| serve_link(Arc::clone(&self), link);
+        let listener = Box::new(LinkListener::new(listener, acceptor, on_link));
+        let options = ServerOptions::default();
+        let router = grpc::server(&options, &ClusterIdentity::unknown()).add_service(logs);
+        tokio::spawn(async move {
+            grpc::serve(router, listener, &options, CancellationToken::new()).await
+        });
         addr
     }
 
@@ -264,25 +273,27 @@ fn unknown(start: pb::StartSandboxes) -> pb::StartRefused {
 }
 
 async fn send(out: &Sender, frame: Out) {
-    let _ = out.send(Ok(pb::WorkerFrame { frame: Some(frame) })).await;
+    let _ = out.send(Some(pb::WorkerFrame { frame: Some(frame) })).await;
 }
 
-struct SharedWorker(Arc<FakeWorker>);
-
-#[tonic::async_trait]
-impl Invocations for SharedWorker {
-    type ExchangeStream = Pin<Box<dyn Stream<Item = Result<pb::WorkerFrame, Status>> + Send>>;
-
-    async fn exchange(
-        &self,
-        request: Request<Streaming<pb::GatewayFrame>>,
-    ) -> Result<Response<Self::ExchangeStream>, Status> {
-        let (out, frames) = mpsc::channel(1_024);
-        let worker = Arc::clone(&self.0);
-        worker.outs.lock().unwrap().push(out.clone());
-        tokio::spawn(run(worker, out, request.into_inner()));
-        Ok(Response::new(Box::pin(ReceiverStream::new(frames))))
-    }
+fn serve_link(worker: Arc<FakeWorker>, link: WorkerLink) {
+    let (out, queue) = mpsc::channel::<Option<pb::WorkerFrame>>(1_024);
+    worker.outs.lock().unwrap().push(out.clone());
+    let outgoing = stream::unfold(queue, |mut queue| async move {
+        let frame = match tokio::time::timeout(Duration::from_millis(250), queue.recv()).await {
+            Ok(frame) => frame.flatten()?,
+            // An empty frame keeps the link open, and tells the gateway nothing.
+            Err(_) => pb::WorkerFrame::default(),
+        };
+        Some((frame, queue))
+    });
+    let (mut frames, writer) = link.start(outgoing.boxed(), Duration::from_secs(600));
+    tokio::spawn(writer);
+    tokio::spawn(async move {
+        run(worker, out, &mut frames).await;
+        // TCP drops the last frames if a socket is closed with unread data.
+        frames.count().await;
+    });
 }
 
 async fn heartbeat(worker: Arc<FakeWorker>, out: Sender) {
@@ -290,11 +301,11 @@ async fn heartbeat(worker: Arc<FakeWorker>, out: Sender) {
     while !out.is_closed() {
         let _ = frozen.wait_for(|frozen| !frozen).await;
         send(&out, Out::Heartbeat(pb::StreamHeartbeat { sent_at_ms: 0 })).await;
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-async fn run(worker: Arc<FakeWorker>, out: Sender, mut frames: Streaming<pb::GatewayFrame>) {
+async fn run(worker: Arc<FakeWorker>, out: Sender, frames: &mut IncomingFrames<pb::GatewayFrame>) {
     if worker.heartbeats {
         tokio::spawn(heartbeat(Arc::clone(&worker), out.clone()));
     }
@@ -348,7 +359,7 @@ async fn run(worker: Arc<FakeWorker>, out: Sender, mut frames: Streaming<pb::Gat
         if let Some(id) = whole {
             let (invoke, payload) = partial.remove(&id).unwrap();
             if !worker.on_invoke(&out, invoke, payload.freeze()).await {
-                let _ = out.send(Err(Status::aborted("the worker died"))).await;
+                let _ = out.send(None).await;
                 worker.outs.lock().unwrap().clear();
                 return;
             }

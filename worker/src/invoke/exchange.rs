@@ -129,7 +129,6 @@ impl FrameReader {
             Some(Frame::Start(start)) => self.on_start(start),
             Some(Frame::Hello(hello)) => {
                 debug!(gateway = hello.gateway_id, "a gateway connected");
-                self.terms.on_hello(hello.answers_heartbeats);
                 let endpoint = &self.engine.sources.endpoint;
                 self.listed = endpoint.register_gateway(&hello, self.peer, self.transport);
             }

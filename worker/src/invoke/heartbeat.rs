@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use hearth_core::ids::MonotonicMs;
 use hearth_core::worker_health::{HEARTBEAT_MS, HeartbeatInterval, Lease};
+use hearth_link::Transport;
 use hearth_node::clock::tick;
 use hearth_proto::internal::v1 as pb;
 use pb::worker_frame::Frame;
@@ -37,30 +38,31 @@ pub(super) async fn send(engine: &Engine, outbox: &Outbox, terms: &HeartbeatLeas
 }
 
 /// The heartbeat interval that one gateway requests, and the lease granted by its responses.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct HeartbeatLease(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Whether the gateway responds to heartbeats. A gateway from an earlier release does not, and
-    /// does not reassign invocations to other workers either.
+    /// False for a gateway in this process, which cannot run while this worker is paused.
     is_lease_needed: bool,
     lease: Lease,
     interval: HeartbeatInterval,
 }
 
 impl HeartbeatLease {
+    pub(super) fn new(transport: Transport) -> Self {
+        Self(Mutex::new(State {
+            is_lease_needed: transport != Transport::InProcess,
+            ..State::default()
+        }))
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn until_next(&self) -> Duration {
         Duration::from_millis(self.lock().interval.interval_ms)
-    }
-
-    /// Handles the gateway's hello message.
-    pub(super) fn on_hello(&self, answers_heartbeats: bool) {
-        self.lock().is_lease_needed = answers_heartbeats;
     }
 
     /// Handles the gateway's response to a heartbeat.
@@ -95,12 +97,8 @@ mod tests {
 
     #[test]
     fn a_lease_lasts_from_the_newest_response_to_a_heartbeat() {
-        let terms = HeartbeatLease::default();
-        assert!(
-            terms.allows_invocation(9_999),
-            "a gateway of an earlier release"
-        );
-        terms.on_hello(true);
+        assert!(HeartbeatLease::new(Transport::InProcess).allows_invocation(9_999));
+        let terms = HeartbeatLease::new(Transport::Network);
         assert!(!terms.allows_invocation(0), "no answer yet");
         terms.on_response(&heartbeat_response(1_000, 0));
         terms.on_response(&heartbeat_response(900, 0));
@@ -110,8 +108,7 @@ mod tests {
 
     #[test]
     fn longer_heartbeat_intervals_give_longer_leases() {
-        let terms = HeartbeatLease::default();
-        terms.on_hello(true);
+        let terms = HeartbeatLease::new(Transport::Network);
         terms.on_response(&heartbeat_response(0, 500));
         assert_eq!(terms.lock().interval.interval_ms, 500);
         assert!(terms.allows_invocation(1_999) && !terms.allows_invocation(2_000));

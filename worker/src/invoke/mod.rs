@@ -14,21 +14,19 @@ pub(crate) mod parts;
 mod report_state;
 mod unacked;
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _};
-use futures::stream::{BoxStream, FuturesUnordered, StreamExt as _, TryStreamExt as _};
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use hearth_link::{IncomingFrames, Transport, WorkerLink};
 use hearth_node::grpc::ServerOptions;
 use hearth_node::net::Peer;
 use hearth_proto::internal::v1 as pb;
 use outbox::{Outbox, OutboxStream};
-use pb::invocations_server::{Invocations, InvocationsServer};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-use tonic::{Extensions, Request, Response, Status, Streaming};
+use tonic::Extensions;
 use tracing::{debug, warn};
 
 use crate::pool::Engine;
@@ -57,14 +55,6 @@ impl InvocationService {
             silence_max: silence_max.max(hearth_link::SILENCE_MAX),
             link_slots: Arc::new(Semaphore::new(options.max_connections as usize)),
         }
-    }
-
-    /// Returns the gRPC service for gateways of an earlier release, which have no links.
-    pub(crate) fn grpc(&self, options: &ServerOptions) -> InvocationsServer<Self> {
-        let largest = options.max_message_size.as_usize();
-        InvocationsServer::new(self.clone())
-            .max_decoding_message_size(largest)
-            .max_encoding_message_size(largest)
     }
 
     /// Starts the task that serves a gateway's link.
@@ -101,7 +91,7 @@ impl InvocationService {
         transport: Transport,
     ) {
         let engine = Arc::clone(&self.engine);
-        let terms = Arc::new(heartbeat::HeartbeatLease::default());
+        let terms = Arc::new(heartbeat::HeartbeatLease::new(transport));
         let mut unasked = send_unsolicited(&engine, &outbox);
         // Within one process, neither role can pause or fail alone.
         if transport != Transport::InProcess {
@@ -116,26 +106,6 @@ impl InvocationService {
             _ = unasked.next() => {}
         }
         outbox.send_closing();
-    }
-}
-
-#[tonic::async_trait]
-impl Invocations for InvocationService {
-    type ExchangeStream = BoxStream<'static, Result<pb::WorkerFrame, Status>>;
-
-    async fn exchange(
-        &self,
-        request: Request<Streaming<pb::GatewayFrame>>,
-    ) -> Result<Response<Self::ExchangeStream>, Status> {
-        let (service, outbox) = (self.clone(), Arc::new(Outbox::default()));
-        let (_, caller, frames) = request.into_parts();
-        let mut frames = frames.map_err(io::Error::other).boxed();
-        let outgoing = OutboxStream(Arc::clone(&outbox));
-        self.engine.work.tasks.spawn(async move {
-            let transport = Transport::Network;
-            service.serve(&caller, &mut frames, outbox, transport).await;
-        });
-        Ok(Response::new(outgoing.map(Ok).boxed()))
     }
 }
 

@@ -63,7 +63,6 @@ const TABLE: &[AccessRule] = &[
     ("MetricStore", "*", &[GATEWAY]),
     ("SegmentStore", "Upload", &[WORKER]),
     ("SegmentStore", "*", &[GATEWAY]),
-    ("Invocations", "*", &[GATEWAY]),
     ("Trust", "Join", &[CallerKind::Joining]),
     ("Trust", "Enroll", &[CallerKind::Joining]),
     ("Trust", "Renew", CERTIFICATE_HOLDERS),
@@ -102,6 +101,17 @@ pub fn check(caller: &Caller, path: &str) -> Result<(), String> {
             format!("a node without a certificate may not call {path}")
         }
     })
+}
+
+/// Checks that `caller` may open a link for invocations to a worker. Where TLS is off, every caller
+/// may.
+pub fn check_link(caller: &Caller) -> Result<(), String> {
+    match caller {
+        Caller::Unknown => Ok(()),
+        Caller::Node(name) if name.role == NodeRole::Gateway => Ok(()),
+        Caller::Node(name) => Err(format!("{name} may not send invocations")),
+        Caller::Joining => Err("a node without a certificate may not send invocations".to_owned()),
+    }
 }
 
 /// Checks that `caller` is the node of that role and id, which a message names as its sender. Where
@@ -144,7 +154,7 @@ mod tests {
     #[test]
     fn each_role_may_call_what_it_needs_and_no_more() {
         use NodeRole::{Controller, Gateway, Operator, Storage, Worker};
-        let table: [(&str, &[NodeRole]); 21] = [
+        let table: [(&str, &[NodeRole]); 20] = [
             ("RaftPeer/AppendEntries", &[Controller]),
             ("BlobPeer/PutBlob", &[Controller]),
             ("BlobPeer/GetBlob", &[Controller, Worker]),
@@ -158,7 +168,6 @@ mod tests {
             ("Blobs/Put", &[Gateway, Operator]),
             ("Blobs/Get", &[Gateway]),
             ("Catalog/RuntimeArchives", &[Worker]),
-            ("Invocations/Exchange", &[Gateway]),
             ("Trust/CreateToken", &[Operator]),
             ("Keys/GetClusterKey", &[Gateway, Storage]),
             ("Keys/GetKeyRing", &[Controller]),
@@ -182,6 +191,16 @@ mod tests {
         assert!(check(&node(Gateway), vote).is_err());
         assert!(may(&Caller::Joining, "Trust/Join"));
         assert!(!may(&node(Worker), "Trust/Join"));
+    }
+
+    #[test]
+    fn only_gateways_may_open_a_link() {
+        for role in NodeRole::ALL {
+            let is_allowed = check_link(&node(role)).is_ok();
+            assert_eq!(is_allowed, role == NodeRole::Gateway, "{role}");
+        }
+        assert!(check_link(&Caller::Joining).is_err());
+        assert!(check_link(&Caller::Unknown).is_ok());
     }
 
     #[test]

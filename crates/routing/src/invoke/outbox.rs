@@ -240,7 +240,6 @@ mod tests {
         let outbox = Arc::new(Outbox::default());
         let mut stream = outbox.open(Frame::Hello(GatewayHello {
             gateway_id: 1,
-            answers_heartbeats: true,
             ..Default::default()
         }));
         assert_eq!(next(&mut stream), Some((0, 0, true)));

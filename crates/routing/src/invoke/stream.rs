@@ -15,7 +15,6 @@ use hearth_node::shutdown::Shutdown;
 use hearth_proto::convert::required_version;
 use hearth_proto::internal::v1 as pb;
 use pb::gateway_frame::Frame;
-use pb::invocations_client::InvocationsClient;
 use pb::worker_frame::Frame as FromWorker;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
@@ -25,7 +24,6 @@ use super::outbox::OutboxStream;
 use super::queue::{FreeSandboxes, StartRejection};
 use super::tables::WorkerLoadReport;
 use super::worker::Worker;
-use crate::channel::MESSAGE_MAX_BYTES;
 
 /// Bounds of the pause between attempts to connect. The pause doubles after each failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -96,10 +94,7 @@ async fn exchange(
     worker: &Arc<Worker>,
     known: &mut HashSet<VersionKey>,
 ) -> io::Result<()> {
-    let Some(link) = invoker.parts.dialer.link(worker.id, &worker.addr).await? else {
-        let frames = open_grpc(invoker, worker).await.map_err(io::Error::other)?;
-        return read(invoker, worker, known, frames, None).await;
-    };
+    let link = invoker.parts.dialer.link(worker.id, &worker.addr).await?;
     let transport = link.transport();
     let outgoing = open_outbox(invoker, worker, transport).boxed();
     let (frames, writer) = link.start(outgoing, SILENCE_MAX);
@@ -109,21 +104,9 @@ async fn exchange(
         Some(error)
     };
     tokio::select! {
-        end = read(invoker, worker, known, frames, Some(transport)) => end,
+        end = read(invoker, worker, known, frames, transport) => end,
         Some(error) = writing => Err(error),
     }
-}
-
-/// Opens the stream to a worker of an earlier release, which has no links.
-async fn open_grpc(
-    invoker: &Invoker,
-    worker: &Worker,
-) -> Result<IncomingFrames<pb::WorkerFrame>, tonic::Status> {
-    let channel = invoker.parts.dialer.channel(worker.id, &worker.addr)?;
-    let mut client = InvocationsClient::new(channel).max_decoding_message_size(MESSAGE_MAX_BYTES);
-    let outgoing = open_outbox(invoker, worker, Transport::Network);
-    let frames = client.exchange(outgoing).await?.into_inner();
-    Ok(frames.map_err(io::Error::other).boxed())
 }
 
 fn open_outbox(invoker: &Invoker, worker: &Worker, transport: Transport) -> OutboxStream {
@@ -132,7 +115,6 @@ fn open_outbox(invoker: &Invoker, worker: &Worker, transport: Transport) -> Outb
     worker.set_local(transport != Transport::Network);
     worker.outbox.open(Frame::Hello(pb::GatewayHello {
         gateway_id: invoker.parts.node_id.0,
-        answers_heartbeats: transport != Transport::InProcess,
         client_address,
         endpoint_info,
     }))
@@ -144,13 +126,12 @@ async fn read(
     worker: &Arc<Worker>,
     known: &mut HashSet<VersionKey>,
     mut frames: IncomingFrames<pb::WorkerFrame>,
-    transport: Option<Transport>,
+    transport: Transport,
 ) -> io::Result<()> {
     *worker.response_tracker() = ResponseStats::new(invoker.now());
     worker.tables.set_connected(true, invoker.now());
     invoker.on_connections_changed();
-    let transport = transport.map_or_else(|| "gRPC".to_owned(), |link| format!("{link:?}"));
-    info!(worker = %worker.id, addr = worker.addr, %transport, "the stream to a worker is open");
+    info!(worker = %worker.id, addr = worker.addr, ?transport, "the stream to a worker is open");
     while let Some(frame) = frames.try_next().await? {
         if let Some(frame) = frame.frame {
             on_frame(invoker, worker, known, frame);

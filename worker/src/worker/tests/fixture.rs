@@ -1,10 +1,11 @@
-//! A whole worker over a real gRPC loopback. The fake driver replaces processes, and the tests
+//! A whole worker behind a real link. The fake driver replaces processes, and the tests
 //! issue the grants instead of controllers. The text of an event selects the function's behaviour.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
+use futures::StreamExt as _;
 use hearth_core::function::FunctionVersion;
 use hearth_core::ids::{GrantSequence, PoolKey, VersionKey};
 use hearth_core::permits::Grant;
@@ -12,7 +13,6 @@ use hearth_node::clock::{Clock, SharedClock, SystemClock};
 use hearth_node::config::HumanDuration;
 use hearth_proto::internal::v1 as pb;
 use pb::gateway_frame::Frame as ToWorker;
-use pb::invocations_client::InvocationsClient;
 use pb::worker_frame::Frame as FromWorker;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::mpsc;
@@ -125,7 +125,7 @@ pub(super) struct Fixture {
     pub(super) worker: Worker,
     pub(super) key: VersionKey,
     pub(super) sender: mpsc::Sender<pb::GatewayFrame>,
-    pub(super) receiver: tonic::Streaming<pb::WorkerFrame>,
+    pub(super) receiver: mpsc::Receiver<std::io::Result<pb::WorkerFrame>>,
     /// The chunks of responses that are arriving.
     pub(super) parts: BTreeMap<u64, (pb::Response, Vec<u8>)>,
     /// The flow-control window for streamed responses, in bytes. With 0, callers accept only
@@ -268,9 +268,9 @@ impl Fixture {
     }
 
     pub(super) async fn next_frame(&mut self) -> FromWorker {
-        let next = tokio::time::timeout(Duration::from_secs(20), self.receiver.message());
-        let frame = next.await.expect("a frame in time").unwrap();
-        frame.expect("the stream lives").frame.unwrap()
+        let next = tokio::time::timeout(Duration::from_secs(20), self.receiver.recv());
+        let frame = next.await.expect("a frame in time");
+        frame.expect("the stream lives").unwrap().frame.unwrap()
     }
 
     /// Waits for a report with this number of free sandboxes.
@@ -386,18 +386,31 @@ impl Fixture {
     }
 }
 
+/// Opens a link as a gateway does. It is in process, and thus needs no lease, unless the test turns
+/// `local_links` off.
 async fn connect(
     worker: &Worker,
 ) -> (
     mpsc::Sender<pb::GatewayFrame>,
-    tonic::Streaming<pb::WorkerFrame>,
+    mpsc::Receiver<std::io::Result<pb::WorkerFrame>>,
 ) {
-    let mut client = InvocationsClient::connect(format!("http://{}", worker.addr))
-        .await
-        .unwrap();
-    let (sender, frames) = mpsc::channel(64);
-    let receiver = client.exchange(ReceiverStream::new(frames)).await.unwrap();
-    (sender, receiver.into_inner())
+    let (net, addr) = (NodeEnv::system().net, worker.addr.to_string());
+    let stream = net.connect(&addr).await.unwrap();
+    let link = hearth_link::connect(stream, "c").await.unwrap();
+    let (sender, outgoing) = mpsc::channel(64);
+    let (received, receiver) = mpsc::channel(4_096);
+    let closed = CancellationToken::new();
+    let outgoing = ReceiverStream::new(outgoing).take_until(closed.clone().cancelled_owned());
+    let (mut frames, writer) = link.start(outgoing.boxed(), Duration::from_secs(600));
+    tokio::spawn(writer);
+    tokio::spawn(async move {
+        // A gateway reads all the time, and closes its side after the worker's last frame.
+        while let Some(frame) = frames.next().await
+            && received.send(frame).await.is_ok()
+        {}
+        closed.cancel();
+    });
+    (sender, receiver)
 }
 
 /// Returns a worker without a gateway, and the version that it knows.

@@ -1,4 +1,4 @@
-//! Tests of invocations on a worker, over a real gRPC loopback.
+//! Tests of invocations on a worker, over a real link.
 
 mod cluster;
 mod fixture;
@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use fixture::{Fixture, SHORT_INIT, script};
 pub(crate) use fixture::{OffsetClock, lone_worker, lone_worker_at, run_function, run_streamed};
+use hearth_node::config::HumanDuration;
 use hearth_proto::internal::v1 as pb;
 use pb::gateway_frame::Frame as ToWorker;
 use pb::worker_frame::Frame as FromWorker;
@@ -349,8 +350,8 @@ async fn an_unknown_generation_and_a_draining_worker_are_reported() {
     );
     f.worker.shutdown().await;
     let mut last = None;
-    while let Some(frame) = f.receiver.message().await.unwrap() {
-        last = frame.frame;
+    while let Some(frame) = f.receiver.recv().await {
+        last = frame.unwrap().frame;
     }
     assert!(
         matches!(last, Some(FromWorker::Closing(_))),
@@ -372,16 +373,16 @@ async fn gateways_are_notified_when_the_disk_stalls_and_recovers() {
 /// A worker without a lease must start no invocation, because one that it reads after a pause may
 /// already have been reassigned to another worker.
 #[tokio::test]
-async fn nothing_is_begun_without_a_lease_where_heartbeats_are_answered() {
-    let mut f = Fixture::new("app.handler", 2, 1_000).await;
+async fn a_network_link_starts_no_invocation_without_a_lease() {
+    let driver = Arc::new(FakeDriver::new(script));
+    let mut f = Fixture::with(driver, "app.handler", 2, 1_000, |options, _| {
+        options.local_links = false;
+        // The silence of this test must not close the link.
+        options.server.keep_alive_timeout = HumanDuration::from_secs(600);
+    })
+    .await;
     f.start(1).await;
     f.idle(1).await;
-    f.send(ToWorker::Hello(pb::GatewayHello {
-        gateway_id: 1,
-        answers_heartbeats: true,
-        ..pb::GatewayHello::default()
-    }))
-    .await;
     f.invoke(1, b"{}").await;
     assert_eq!(
         f.next_response().await.unwrap_err(),
