@@ -62,13 +62,11 @@ def executables(started, *paths):
 
 
 def layouts(started, *paths):
-    """The warm path beside the floor, for each way that a gateway can reach its worker. The last executable also runs
-    without local links, as between two machines."""
+    """The warm path beside the floor, for each way that a gateway can reach its worker."""
     clusters = {}
     for number, path in enumerate(paths, 1):
         clusters[f"{number}. one process"] = started.cluster(path, (1, 1, 1))
         clusters[f"{number}. two processes"] = started.cluster(path)
-    clusters[f"{len(paths)}. TLS"] = started.cluster(paths[-1], options="[worker]\nlocal_links = false\n")
     hearth = [servers.function(cluster, label, "echo") for label, cluster in clusters.items()]
     print_warm_path([started.floor(), *hearth], 9)
 

@@ -84,7 +84,7 @@ pub struct Options {
     /// Whether the worker runs on a host without cgroups. Memory and CPU limits are not enforced
     /// there, so this is for development. Default false.
     pub allow_no_cgroups: bool,
-    /// Whether a gateway on the same machine sends invocations through memory or a Unix socket,
+    /// Whether a gateway in the same process sends invocations through memory,
     /// after it has authenticated over the network. Default true.
     pub local_links: bool,
     /// The value of `AWS_REGION` in functions. Default `us-east-1`.
@@ -210,7 +210,7 @@ init_timeout = "10s"
 freeze_after = "50ms"
 # Work on a host without cgroups, where limits of memory and CPU are not enforced: for development.
 allow_no_cgroups = false
-# A gateway on the same machine sends invocations through memory or a Unix socket. false: over TLS, like any other.
+# A gateway in the same process sends invocations through memory. false: over TLS, like any other.
 local_links = true
 # The value of AWS_REGION in functions.
 region = "us-east-1"

@@ -35,12 +35,11 @@ pub async fn connect(mut stream: NetStream, cluster_id: &str) -> io::Result<Gate
             io::Error::new(error.kind(), reason)
         })?;
         let mut ticket: Ticket = NO_TICKET;
-        stream.read_exact(ticket.as_flattened_mut()).await?;
-        let local = local::connect(&ticket).await;
-        let local = local.map(|link| link.authenticated_by(&stream));
+        stream.read_exact(&mut ticket).await?;
+        let local = local::connect(&ticket);
         let transport = local.as_ref().map_or(Transport::Network, Link::transport);
         send(&mut stream, &[&[transport as u8]]).await?;
-        Ok(local.unwrap_or_else(|| Link::socket(transport, stream)))
+        Ok(local.unwrap_or_else(|| Link::network(stream)))
     };
     timeout(TIMEOUT, handshake).await?
 }
@@ -50,7 +49,7 @@ pub async fn connect(mut stream: NetStream, cluster_id: &str) -> io::Result<Gate
 pub struct Acceptor {
     /// The worker's cluster. A gateway that names another one is rejected.
     pub cluster_id: String,
-    /// Whether a gateway on the same machine may bypass the network.
+    /// Whether a gateway in the same process may bypass the network.
     pub offers_local: bool,
     /// The source of tickets.
     pub random: SharedRandom,
@@ -71,14 +70,10 @@ impl Acceptor {
         }
         let offer = self.offers_local.then(|| LocalOffer::new(&self.random));
         let ticket = offer.as_ref().map_or(NO_TICKET, |offer| offer.ticket);
-        send(&mut stream, &[PREFACE, ticket.as_flattened()]).await?;
+        send(&mut stream, &[PREFACE, &ticket]).await?;
         let link = match stream.read_u8().await? {
-            n if n == Transport::Network as u8 => Some(Link::socket(Transport::Network, stream)),
-            n if n == Transport::UnixSocket as u8 => {
-                let link = offer.and_then(LocalOffer::accept_socket);
-                link.map(|link| link.authenticated_by(&stream))
-            }
-            n if n == Transport::InProcess as u8 => offer.and_then(LocalOffer::accept_in_process),
+            n if n == Transport::Network as u8 => Some(Link::network(stream)),
+            n if n == Transport::InProcess as u8 => offer.and_then(LocalOffer::accept),
             _ => None,
         };
         Ok((link.ok_or(ErrorKind::InvalidData)?, peer))

@@ -1,7 +1,7 @@
 //! The link that carries invocations between a gateway and a worker (ADR 60).
 //!
 //! The gateway connects to the worker's gRPC port, so TLS authenticates both nodes as usual. They
-//! then move to the cheapest [`Transport`] that they share. The frames are those of
+//! then move to memory if they share a process. The frames are those of
 //! `invocations.proto`. Their meaning is up to the two roles.
 
 mod frames;
@@ -43,17 +43,12 @@ pub type FrameWriter = BoxFuture<'static, io::Result<()>>;
 pub enum Transport {
     /// The connection that the gateway opened, with TLS unless the cluster has none.
     Network = 0,
-    /// A Unix socket, between processes in one network namespace.
-    UnixSocket = 1,
     /// Memory: each role reads the other's queue, and nothing is encoded.
-    InProcess = 2,
+    InProcess = 1,
 }
 
 /// One end of a link after its handshake.
-pub struct Link<In, Out> {
-    transport: Transport,
-    carrier: Carrier<In, Out>,
-}
+pub struct Link<In, Out>(Carrier<In, Out>);
 
 enum Carrier<In, Out> {
     Socket(Box<dyn Io>),
@@ -66,30 +61,25 @@ enum Carrier<In, Out> {
 
 impl<In, Out> fmt::Debug for Link<In, Out> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Link").field(&self.transport).finish()
+        f.debug_tuple("Link").field(&self.transport()).finish()
     }
 }
 
-impl<In: Message + Default + 'static, Out: Message + Unpin + 'static> Link<In, Out> {
-    fn socket(transport: Transport, socket: impl Io) -> Self {
-        let carrier = Carrier::Socket(Box::new(socket));
-        Self { transport, carrier }
-    }
-
-    /// Ties a local link to the connection that authenticated its peer, so that a revocation of
-    /// the peer closes it. Within one process there is nothing to protect.
-    fn authenticated_by(self, stream: &NetStream) -> Self {
-        match self.carrier {
-            Carrier::Socket(socket) => Self::socket(self.transport, stream.with_same_peer(socket)),
-            Carrier::Memory(..) => self,
-        }
+impl<In, Out> Link<In, Out> {
+    fn network(stream: NetStream) -> Self {
+        Self(Carrier::Socket(Box::new(stream)))
     }
 
     /// Returns the transport that the handshake chose.
     pub fn transport(&self) -> Transport {
-        self.transport
+        match self.0 {
+            Carrier::Socket(_) => Transport::Network,
+            Carrier::Memory(..) => Transport::InProcess,
+        }
     }
+}
 
+impl<In: Message + Default + 'static, Out: Message + Unpin + 'static> Link<In, Out> {
     /// Starts the exchange. The caller polls both results concurrently.
     ///
     /// On a socket, either one fails with `TimedOut` if the peer sends or accepts nothing for
@@ -99,7 +89,7 @@ impl<In: Message + Default + 'static, Out: Message + Unpin + 'static> Link<In, O
         outgoing: BoxStream<'static, Out>,
         timeout: Duration,
     ) -> (IncomingFrames<In>, FrameWriter) {
-        match self.carrier {
+        match self.0 {
             Carrier::Socket(socket) => {
                 let (reader, writer) = tokio::io::split(socket);
                 let writer = frames::write(writer, outgoing, timeout);

@@ -7,12 +7,11 @@ use hearth_node::NodeEnv;
 use hearth_node::net::{NetListener as _, NetStream};
 use hearth_proto::internal::v1::{Chunk, gateway_frame};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
 use super::*;
 use crate::handshake::PREFACE;
-use crate::local::{LocalOffer, NO_TICKET};
+use crate::local::NO_TICKET;
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -34,13 +33,6 @@ async fn worker(offers_local: bool) -> (NetStream, mpsc::Receiver<WorkerLink>) {
 }
 
 async fn pair(transport: Transport) -> (GatewayLink, WorkerLink) {
-    if transport == Transport::UnixSocket {
-        let mut offer = LocalOffer::new(&NodeEnv::system().random);
-        // With another secret, the gateway finds no offer in its own process.
-        offer.ticket[1][0] ^= 1;
-        let gateway = local::connect(&offer.ticket).await.unwrap();
-        return (gateway, offer.accept_socket().unwrap());
-    }
     let (stream, mut links) = worker(transport == Transport::InProcess).await;
     let gateway = connect(stream, "c").await.unwrap();
     (gateway, links.recv().await.unwrap())
@@ -57,8 +49,7 @@ fn chunk(bytes: usize) -> GatewayFrame {
 
 #[tokio::test]
 async fn each_transport_delivers_all_frames_in_order_and_then_ends() {
-    use Transport::{InProcess, Network, UnixSocket};
-    for transport in [Network, UnixSocket, InProcess] {
+    for transport in [Transport::Network, Transport::InProcess] {
         let (gateway, worker) = pair(transport).await;
         assert_eq!([gateway.transport(), worker.transport()], [transport; 2]);
         let events: Vec<_> = (0..300).map(|n| chunk(n * n)).collect();
@@ -77,21 +68,19 @@ async fn each_transport_delivers_all_frames_in_order_and_then_ends() {
 
 #[tokio::test]
 async fn a_frozen_peer_fails_the_reader_and_the_writer() {
-    for transport in [Transport::Network, Transport::UnixSocket] {
-        let (gateway, _frozen) = pair(transport).await;
-        let endless = stream::repeat(chunk(65_536)).boxed();
-        let (mut frames, writer) = gateway.start(endless, Duration::from_millis(50));
-        assert_eq!(writer.await.unwrap_err().kind(), ErrorKind::TimedOut);
-        let error = frames.try_next().await.unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::TimedOut);
-    }
+    let (gateway, _frozen) = pair(Transport::Network).await;
+    let endless = stream::repeat(chunk(65_536)).boxed();
+    let (mut frames, writer) = gateway.start(endless, Duration::from_millis(50));
+    assert_eq!(writer.await.unwrap_err().kind(), ErrorKind::TimedOut);
+    let error = frames.try_next().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::TimedOut);
 }
 
 #[tokio::test]
 async fn a_malformed_frame_is_an_error() {
     let too_long = u32::try_from(frames::FRAME_MAX_BYTES + 1).unwrap();
     for bytes in [&too_long.to_be_bytes()[..], &[0, 0, 0, 1, 0xff]] {
-        let (mut peer, socket) = UnixStream::pair().unwrap();
+        let (mut peer, socket) = tokio::io::duplex(64);
         peer.write_all(bytes).await.unwrap();
         let frame = frames::read::<GatewayFrame>(socket, LONG).try_next().await;
         assert_eq!(frame.unwrap_err().kind(), ErrorKind::InvalidData);
@@ -107,19 +96,17 @@ async fn a_gateway_of_another_cluster_gets_no_link() {
 }
 
 #[tokio::test]
-async fn a_transport_needs_the_secret_of_its_ticket() {
-    for transport in [1, 2, 3] {
+async fn a_link_in_process_needs_its_ticket() {
+    for transport in [Transport::InProcess as u8, 2] {
         let (mut stream, links) = worker(true).await;
         stream.write_all(PREFACE).await.unwrap();
         stream.write_u8(0).await.unwrap();
         let mut ticket = NO_TICKET;
         stream.read_exact(&mut [0; PREFACE.len()]).await.unwrap();
-        stream.read_exact(ticket.as_flattened_mut()).await.unwrap();
-        ticket[1][0] ^= 1;
-        let intruder = local::connect(&ticket).await.unwrap();
+        stream.read_exact(&mut ticket).await.unwrap();
+        ticket[0] ^= 1;
+        assert!(local::connect(&ticket).is_none());
         stream.write_u8(transport).await.unwrap();
-        let (mut frames, _writer) = intruder.start(stream::pending().boxed(), LONG);
-        assert!(!matches!(frames.next().await, Some(Ok(_))));
         assert!(stream.read_u8().await.is_err());
         assert!(links.is_empty());
     }

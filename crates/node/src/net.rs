@@ -118,16 +118,6 @@ impl NetStream {
         }
     }
 
-    /// Wraps another connection to this connection's peer. A revocation of the peer closes both.
-    #[must_use]
-    pub fn with_same_peer(&self, io: impl Io) -> Self {
-        Self {
-            caller: self.caller.clone(),
-            revocation: self.revocation.clone(),
-            ..Self::new(io, self.peer)
-        }
-    }
-
     /// Checks that the other end is this node. A plaintext connection passes.
     ///
     /// # Errors

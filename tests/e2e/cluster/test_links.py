@@ -11,7 +11,7 @@ ECHO = {"app.py": "def handler(event, context):\n    return event\n"}
 
 
 @pytest.mark.parametrize(
-    "transport, gateways, local_links", [("InProcess", 1, "true"), ("UnixSocket", 2, "true"), ("Network", 1, "false")]
+    "transport, gateways, local_links", [("InProcess", 1, "true"), ("Network", 2, "true"), ("Network", 1, "false")]
 )
 def test_the_cheapest_allowed_transport_carries_events_of_all_sizes(tmp_path, transport, gateways, local_links):
     (tmp_path / "options.toml").write_text(f"[worker]\nlocal_links = {local_links}\n")

@@ -93,20 +93,25 @@ impl Gateways {
     }
 }
 
+/// Whether a gateway that connects from `peer` runs on the host of the worker with the address `own`.
+pub(super) fn is_on_this_host(peer: Option<IpAddr>, own: Option<IpAddr>) -> bool {
+    let peer = peer.map(|peer| peer.to_canonical());
+    peer.is_some_and(|peer| peer.is_loopback() || own == Some(peer))
+}
+
 /// Returns the address at which this worker reaches a gateway's client port. `advertised` is the
 /// address that the gateway advertises, `peer` the source address of its stream, and `own` the
 /// address of this worker.
 ///
 /// An advertised loopback address is accepted only if the gateway runs on this host, because
-/// otherwise it could lead to any local service. The gateway runs on this host if `peer` is a
-/// loopback address or equals `own`.
+/// otherwise it could lead to any local service.
 pub(super) fn reachable_address(
     advertised: &str,
     peer: Option<IpAddr>,
     own: Option<IpAddr>,
 ) -> Option<String> {
     let peer = peer.map(|peer| peer.to_canonical());
-    let is_on_this_host = peer.is_some_and(|peer| peer.is_loopback() || own == Some(peer));
+    let is_on_this_host = is_on_this_host(peer, own);
     let Ok(addr) = advertised.parse::<SocketAddr>() else {
         let host = advertised.rsplit_once(':').map(|(host, _)| host)?;
         let is_reached = is_on_this_host || !host.eq_ignore_ascii_case("localhost");

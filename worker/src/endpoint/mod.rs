@@ -198,10 +198,11 @@ impl Endpoint {
             );
             return None;
         };
+        let is_on_this_host = gateways::is_on_this_host(peer.map(|peer| peer.ip()), self.own);
         Some(self.gateways.list(GatewayPort {
             address: address.into(),
             tls,
-            is_local: transport != Transport::Network,
+            is_local: is_on_this_host || transport == Transport::InProcess,
         }))
     }
 

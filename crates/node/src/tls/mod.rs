@@ -547,15 +547,12 @@ mod tests {
         let (mut client, mut accepted) = (client.unwrap(), accepted.unwrap());
         client.write_all(b"ab").await.unwrap();
         client.flush().await.unwrap();
-        let mut local = accepted.with_same_peer(tokio::io::empty());
         assert_eq!(accepted.read_u8().await.unwrap(), b'a');
-        local.write_u8(0).await.unwrap();
 
         std::fs::write(files.revoked(), "hearth://c/gateway/1").unwrap();
         tls.reload();
         accepted.read_u8().await.unwrap_err();
         accepted.write_u8(0).await.unwrap_err();
-        local.write_u8(0).await.unwrap_err();
     }
 
     #[tokio::test]
