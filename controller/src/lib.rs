@@ -47,7 +47,6 @@ pub mod raft;
 mod reconcile;
 mod rules;
 mod segments;
-mod server;
 mod shares;
 mod start;
 pub mod state;

@@ -1,6 +1,8 @@
 //! The check that a caller still belongs to the cluster. The server applies it to every call, and
 //! closes the connections that a caller had when its certificate was revoked.
 
+use futures::future::BoxFuture;
+use hearth_node::grpc::Membership;
 use hearth_node::net::Caller;
 use tokio::sync::watch;
 use tonic::Status;
@@ -28,32 +30,34 @@ fn check_caller(revocations: &Revocations, caller: &Caller) -> Result<(), Status
     }
 }
 
-impl MembershipCheck {
+impl Membership for MembershipCheck {
     /// Rejects a caller whose certificate is revoked.
-    pub(crate) fn check(&self, caller: &Caller) -> Result<(), Status> {
+    fn check(&self, caller: &Caller) -> Result<(), Status> {
         check_caller(&self.0.borrow(), caller)
     }
 
     /// Completes when an accepted caller is revoked. A caller that is revoked already keeps its
     /// connection, so that its calls get the reason.
-    pub(crate) async fn removal(mut self, caller: Caller) {
-        let mut was_member = false;
-        loop {
-            let is_member = check_caller(&self.0.borrow_and_update(), &caller).is_ok();
-            if was_member && !is_member {
-                return;
+    fn removal(&self, caller: Caller) -> BoxFuture<'static, ()> {
+        let mut revocations = self.0.clone();
+        Box::pin(async move {
+            let mut was_member = false;
+            loop {
+                let is_member = check_caller(&revocations.borrow_and_update(), &caller).is_ok();
+                if was_member && !is_member {
+                    return;
+                }
+                was_member = is_member;
+                if revocations.changed().await.is_err() {
+                    return std::future::pending().await;
+                }
             }
-            was_member = is_member;
-            if self.0.changed().await.is_err() {
-                return std::future::pending().await;
-            }
-        }
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
     use std::sync::Arc;
 
     use hearth_node::tls::{NodeName, NodeRole};
@@ -72,8 +76,8 @@ mod tests {
     async fn a_revocation_rejects_calls_closes_connections_and_survives_a_snapshot() {
         let mut machine = ReplicatedState::default();
         let members = MembershipCheck(machine.watch_revocations());
-        let mut removed = pin!(members.clone().removal(operator(7)));
-        let mut other = pin!(members.clone().removal(operator(8)));
+        let mut removed = members.removal(operator(7));
+        let mut other = members.removal(operator(8));
         assert!(futures::poll!(&mut removed).is_pending());
         assert!(futures::poll!(&mut other).is_pending());
         let command = Command::SetRevoked {

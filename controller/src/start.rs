@@ -484,11 +484,11 @@ impl ControllerComponents {
         let (current, leader) = watch::channel(None);
         let task = leader::run(self.deps(), current, self.shutdown.token());
         self.shutdown.spawn("leader", task);
-        let router = self.router(stores, &leader);
-        let options = self.options.server.clone();
-        let stop = self.shutdown.token();
+        let server = self.server(stores, &leader);
         let members = MembershipCheck(self.consensus.read(ReplicatedState::watch_revocations));
-        let serving = crate::server::serve(router, members, listener, options, stop);
+        let serving = server
+            .with_membership(members)
+            .serve(listener, self.shutdown.token());
         self.shutdown.spawn("grpc", serving);
     }
 

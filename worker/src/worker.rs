@@ -25,6 +25,7 @@ use hearth_node::tls::{NodeRole, Tls, TlsError};
 use hearth_node::{NodeEnv, blocking};
 use hearth_oci_registry::Registry;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tracing::{error, info, warn};
 
 use crate::catalog::{Catalog, WorkerPolicy};
@@ -433,15 +434,10 @@ impl Worker {
         let (engine, token) = (Arc::clone(&self.engine), self.streams.clone());
         let logs = LogService::server(engine, &options.server, token);
         let metrics = MetricService::server(Arc::clone(&self.engine), &options.server);
-        let mut router = grpc::server(&options.server, &identity);
-        let router = router.add_service(logs);
-        let router = router.add_service(metrics);
-        let (server, token) = (options.server.clone(), self.streams.clone());
-        self.shutdown.spawn("invocations", async move {
-            if let Err(error) = grpc::serve(router, listener, &server, token).await {
-                error!(%error, "the worker stopped serving");
-            }
-        });
+        let routes = Routes::new(logs).add_service(metrics);
+        let server = grpc::Server::new(routes, &options.server, &identity);
+        let serving = server.serve(listener, self.streams.clone());
+        self.shutdown.spawn("invocations", serving);
     }
 
     /// Adds a function as the controllers' catalog would. This is for tests and the simulation.

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use hearth_node::disk::DiskBudget;
-use hearth_node::grpc::ClusterIdCheckLayer;
+use hearth_node::grpc::Server;
 use hearth_proto::internal::v1 as pb;
 use pb::backups_server::BackupsServer;
 use pb::keys_server::KeysServer;
 use pb::segment_store_server::SegmentStoreServer;
 use pb::trust_server::TrustServer;
 use tonic::service::Routes;
-use tower::Layer as _;
 
 use super::{BlobStores, ControllerComponents};
 use crate::api::admin::AdminService;
@@ -47,11 +46,7 @@ const TRUST_MAX_BYTES: usize = 64 * 1024;
 const SEGMENTS_DISK_DIVISOR: u64 = 4;
 
 impl ControllerComponents {
-    pub(super) fn router(
-        &self,
-        stores: &BlobStores,
-        leader: &leader::LeaderWatch,
-    ) -> crate::server::Router {
+    pub(super) fn server(&self, stores: &BlobStores, leader: &leader::LeaderWatch) -> Server {
         let controllers = ControllerChannels::new(
             self.consensus.clone(),
             self.node_env.net.clone(),
@@ -124,7 +119,7 @@ impl ControllerComponents {
             .add_service(self.keys_service())
             .add_service(message_peers)
             .add_service(message_log);
-        ClusterIdCheckLayer::new(self.identity.clone()).layer(routes.prepare())
+        Server::new(routes, &self.options.server, &self.identity)
     }
 
     fn admin(

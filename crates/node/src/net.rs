@@ -238,8 +238,8 @@ impl AsyncWrite for NetStream {
     }
 }
 
-/// Information about a connection's peer. tonic adds it to each request's extensions, where the
-/// services read it.
+/// Information about a connection's peer. The server adds it to each request's extensions, where
+/// the services read it.
 #[derive(Debug, Clone)]
 pub struct Peer {
     /// The address of the other end, for logs.

@@ -18,6 +18,7 @@ use pb::gateway_frame::Frame as In;
 use pb::worker_frame::Frame as Out;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 
 use super::logs::FakeLogs;
 
@@ -120,10 +121,8 @@ impl FakeWorker {
         let on_link = move |link, _| serve_link(Arc::clone(&self), link);
         let listener = Box::new(LinkListener::new(listener, acceptor, on_link));
         let options = ServerOptions::default();
-        let router = grpc::server(&options, &ClusterIdentity::unknown()).add_service(logs);
-        tokio::spawn(async move {
-            grpc::serve(router, listener, &options, CancellationToken::new()).await
-        });
+        let server = grpc::Server::new(Routes::new(logs), &options, &ClusterIdentity::unknown());
+        tokio::spawn(server.serve(listener, CancellationToken::new()));
         addr
     }
 

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use hearth_node::NodeEnv;
-use hearth_node::grpc::{ClusterIdentity, ServerOptions, serve, server};
+use hearth_node::grpc::{ClusterIdentity, Server, ServerOptions};
 use hearth_node::tls::{CaBundle, CertificateAuthority, NodeName, NodeRole, Tls};
 use hearth_proto::internal::v1 as pb;
 use pb::trust_server::{Trust, TrustServer};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 pub(super) const NOW: u64 = 1_700_000_000_000;
@@ -88,11 +89,8 @@ pub(super) async fn controller(
     };
     let options = ServerOptions::default();
     let identity = ClusterIdentity::known("c").unwrap();
-    let router = server(&options, &identity).add_service(TrustServer::new(saying));
+    let server = Server::new(Routes::new(TrustServer::new(saying)), &options, &identity);
     let end = CancellationToken::new();
-    let ended = end.clone();
-    let served = tokio::spawn(async move {
-        serve(router, listener, &options, ended).await.unwrap();
-    });
+    let served = tokio::spawn(server.serve(listener, end.clone()));
     (addr, end, served)
 }

@@ -9,6 +9,7 @@ mod batching;
 mod channel;
 mod claim;
 mod cluster;
+mod pings;
 mod retry;
 mod server;
 
@@ -23,7 +24,7 @@ pub use cluster::{
     ClusterIdInterceptor, ClusterIdentity,
 };
 pub use retry::{Backoff, retry};
-pub use server::{ClusterRouter, ClusterServer, ServeError, ServerOptions, serve, server};
+pub use server::{Membership, Server, ServerOptions};
 use tonic::Status;
 
 /// The maximum HTTP/2 frame size, in bytes. It is larger than HTTP/2's default of 16 KiB so that a
@@ -84,6 +85,7 @@ mod tests {
     use tokio::io::DuplexStream;
     use tokio::task::JoinHandle;
     use tokio_util::sync::CancellationToken;
+    use tonic::service::Routes;
     use tonic::{Code, Status};
     use tonic_health::pb::HealthCheckRequest;
     use tonic_health::pb::health_client::HealthClient;
@@ -98,7 +100,7 @@ mod tests {
     struct TestNode {
         addr: SocketAddr,
         token: CancellationToken,
-        served: JoinHandle<Result<(), ServeError>>,
+        served: JoinHandle<()>,
     }
 
     async fn start(identity: &ClusterIdentity) -> TestNode {
@@ -111,9 +113,8 @@ mod tests {
         let addr = listener.local_addr();
         let token = CancellationToken::new();
         let (_, service) = tonic_health::server::health_reporter();
-        let router = server(&options, identity).add_service(service);
-        let ended = token.clone();
-        let served = tokio::spawn(async move { serve(router, listener, &options, ended).await });
+        let server = Server::new(Routes::new(service), &options, identity);
+        let served = tokio::spawn(server.serve(listener, token.clone()));
         TestNode {
             addr,
             token,
@@ -167,7 +168,6 @@ mod tests {
         tokio::time::timeout(LONG, node.served)
             .await
             .unwrap()
-            .unwrap()
             .unwrap();
         let error = call(node.addr, &identity)
             .await
@@ -185,18 +185,15 @@ mod tests {
         let mut client = HealthClient::new(channel);
         client.check(HealthCheckRequest::default()).await.unwrap();
         node.token.cancel();
-        node.served.await.unwrap().unwrap();
+        node.served.await.unwrap();
         client
             .check(HealthCheckRequest::default())
             .await
             .expect_err("down");
         let listener = TcpNet::shared().listen(node.addr).await.unwrap();
         let (_, service) = tonic_health::server::health_reporter();
-        let router = server(&ServerOptions::default(), &identity).add_service(service);
-        let token = CancellationToken::new();
-        tokio::spawn(
-            async move { serve(router, listener, &ServerOptions::default(), token).await },
-        );
+        let server = Server::new(Routes::new(service), &ServerOptions::default(), &identity);
+        tokio::spawn(server.serve(listener, CancellationToken::new()));
         // Retry in a loop, because the channel pauses after a failed connect and does not reconnect
         // at once.
         let mut tries = 0;

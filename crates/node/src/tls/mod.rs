@@ -478,13 +478,9 @@ mod tests {
         let addr = listener.local_addr();
         let (_, service) = tonic_health::server::health_reporter();
         let options = ServerOptions::default();
-        let router = grpc::server(&options, &ClusterIdentity::unknown()).add_service(service);
-        let token = CancellationToken::new();
-        let served = tokio::spawn(async move {
-            grpc::serve(router, listener, &options, token)
-                .await
-                .unwrap();
-        });
+        let routes = tonic::service::Routes::new(service);
+        let server = grpc::Server::new(routes, &options, &ClusterIdentity::unknown());
+        let served = tokio::spawn(server.serve(listener, CancellationToken::new()));
         (addr, served)
     }
 

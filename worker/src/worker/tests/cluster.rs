@@ -212,13 +212,11 @@ async fn serve(played: FakeController) -> String {
         .unwrap();
     let addr = listener.local_addr().to_string();
     let options = grpc::ServerOptions::default();
-    let router = grpc::server(&options, &ClusterIdentity::unknown())
-        .add_service(WorkerRegistryServer::new(played.clone()))
+    let routes = tonic::service::Routes::new(WorkerRegistryServer::new(played.clone()))
         .add_service(CatalogServer::new(played.clone()))
         .add_service(BlobPeerServer::new(played));
-    tokio::spawn(
-        async move { grpc::serve(router, listener, &options, CancellationToken::new()).await },
-    );
+    let server = grpc::Server::new(routes, &options, &ClusterIdentity::unknown());
+    tokio::spawn(server.serve(listener, CancellationToken::new()));
     addr
 }
 
