@@ -59,7 +59,6 @@ pub fn encode_response(response: &Result<ControlReply>) -> pb::ControlAnswer {
     };
     pb::ControlAnswer {
         result: Some(result),
-        ..pb::ControlAnswer::default()
     }
 }
 

@@ -357,15 +357,15 @@ impl ClusterAdmin for AdminService {
             worker.map(|worker| worker.reachable)
         });
         match known {
-            None if request.check => {
+            None => {
                 return Err(Status::not_found(format!("there is no worker {id}")));
             }
-            Some(true) if request.check && !request.force => {
+            Some(true) if !request.force => {
                 return Err(Status::failed_precondition(format!(
                     "worker {id} is alive: drain and stop it first, or use --force"
                 )));
             }
-            Some(_) | None => {}
+            Some(_) => {}
         }
         self.remove_member(NodeRole::Worker, id.0).await?;
         Ok(Response::new(pb::ForgetWorkerReply {}))

@@ -166,7 +166,6 @@ impl BackupService {
             () = keep_holding => {}
         }
         let head = pb::BackupHead {
-            bytes: 0,
             blobs: taken.blobs.len() as u64,
             functions: taken.functions,
             applied_index: taken.applied_index,

@@ -17,7 +17,6 @@ use hearth_node::tls::NodeRole;
 use hearth_proto::internal::v1 as pb;
 use pb::catalog_client::CatalogClient;
 use pb::catalog_server::Catalog;
-use pb::watch_catalog_request::Audience;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::sync::{broadcast, mpsc};
 use tokio::time::MissedTickBehavior;
@@ -86,10 +85,6 @@ impl Catalog for CatalogService {
         &self,
         request: Request<pb::WatchCatalogRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let audience = request.get_ref().audience();
-        if audience == Audience::Unspecified {
-            return Err(Status::invalid_argument("the audience is missing"));
-        }
         let gateway = request.get_ref().node_id;
         grpc::check_claim(request.extensions(), NodeRole::Gateway, gateway)?;
         let kinds: BTreeSet<String> = request.get_ref().kinds.iter().cloned().collect();

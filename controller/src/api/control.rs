@@ -52,28 +52,22 @@ impl Control for ControlService {
     ) -> Result<Response<pb::ControlAnswer>, Status> {
         let request = convert::decode_request(call.get_ref())
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let reported = |response: pb::ControlAnswer| {
-            Ok(Response::new(pb::ControlAnswer {
-                takes_once: true,
-                ..response
-            }))
-        };
         if request == ControlRequest::ClusterStatus {
-            return reported(self.status(call).await?.into_inner());
+            return self.status(call).await;
         }
         if let ControlRequest::GetProvisioned { account, name } = request {
-            return reported(self.provisioned(call, account, name).await?.into_inner());
+            return self.provisioned(call, account, name).await;
         }
         if let ControlRequest::ListUnbackedReservations { account } = request {
-            return reported(self.unbacked(call, account).await?.into_inner());
+            return self.unbacked(call, account).await;
         }
-        let call = call.into_inner();
-        if call.once && (call.token.is_empty() || call.token.len() > TOKEN_MAX) {
-            return Err(Status::failed_precondition("the token is malformed"));
+        let token = call.into_inner().token;
+        if token.len() > TOKEN_MAX {
+            return Err(Status::invalid_argument("the token is too long"));
         }
-        let token = call.once.then_some(call.token);
+        let token = (!token.is_empty()).then_some(token);
         let response = self.operations.execute(request, token).await;
-        reported(convert::encode_response(&response))
+        Ok(Response::new(convert::encode_response(&response)))
     }
 
     async fn need_capacity(

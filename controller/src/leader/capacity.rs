@@ -163,7 +163,7 @@ impl LeaderTerm {
             reply,
             until: self.now().plus(NEED_DEADLINE_MS),
         };
-        // Gateways of earlier releases specify no version.
+        // An empty version stands for `$LATEST`.
         let version = Version::try_from(request.version).unwrap_or(Version::Latest);
         let key = (account, function, version);
         let now = self.now();

@@ -5,12 +5,8 @@ use hearth_proto::internal::v1 as pb;
 use hearth_proto::internal::v1::raft_peer_client::RaftPeerClient;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
 use tonic::transport::Channel;
-use tonic::{Code, Status, Streaming};
-
-/// The number of heartbeats after which a new stream is opened. A follower without streams is then
-/// asked again, because it may have been upgraded.
-const STREAM_HEARTBEATS: u32 = 100;
 
 #[derive(Debug)]
 struct OpenStream {
@@ -22,9 +18,6 @@ struct OpenStream {
 #[derive(Debug, Default)]
 pub(super) struct HeartbeatStream {
     open: Option<OpenStream>,
-    /// Whether the follower runs an earlier release.
-    is_unsupported: bool,
-    sent: u32,
 }
 
 impl HeartbeatStream {
@@ -35,23 +28,17 @@ impl HeartbeatStream {
         client: &mut RaftPeerClient<Channel>,
         heartbeat: pb::AppendEntriesRequest,
     ) -> Option<pb::AppendEntriesReply> {
-        if self.sent == STREAM_HEARTBEATS {
-            *self = Self::default();
-        }
-        self.sent += 1;
         let mut open = match self.open.take() {
             Some(open) => {
                 open.requests.try_send(heartbeat).ok()?;
                 open
             }
-            None if self.is_unsupported => return None,
             None => {
                 let (requests, queued) = mpsc::channel(1);
                 requests.try_send(heartbeat).ok()?;
                 let opened = client.heartbeats(ReceiverStream::new(queued)).await;
-                let note =
-                    |status: &Status| self.is_unsupported = status.code() == Code::Unimplemented;
-                let replies = opened.inspect_err(note).ok()?.into_inner();
+                // After a failure, the plain call reports the error.
+                let replies = opened.ok()?.into_inner();
                 OpenStream { requests, replies }
             }
         };

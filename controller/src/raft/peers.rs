@@ -208,10 +208,7 @@ impl Peers {
     /// vote or acknowledge again.
     pub(super) fn check_disks(&self, header: &pb::PeerHeader) -> Result<(), DiskMismatch> {
         let from = header.from_node;
-        // Skip the check if the sender's disk id is empty, because earlier releases do not send
-        // one.
         if let Some(known) = self.known_disk(from)
-            && !header.from_disk.is_empty()
             && header.from_disk != known
         {
             return Err(DiskMismatch::Theirs(disk_lost(

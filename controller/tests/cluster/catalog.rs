@@ -13,7 +13,6 @@ use hearth_node::grpc::ClusterChannel;
 use hearth_proto::convert;
 use hearth_proto::internal::v1 as pb;
 use pb::catalog_client::CatalogClient;
-use pb::watch_catalog_request::Audience;
 use sha2::Digest as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -44,13 +43,12 @@ pub(crate) struct CatalogReader {
 }
 
 impl CatalogReader {
-    pub(crate) fn start(channel: ClusterChannel, audience: Audience) -> Self {
+    pub(crate) fn start(channel: ClusterChannel) -> Self {
         let copy = Arc::<Mutex<CatalogCopy>>::default();
         let shared = Arc::clone(&copy);
         let task = tokio::spawn(async move {
             let request = pb::WatchCatalogRequest {
                 node_id: 9,
-                audience: audience.into(),
                 kinds: vec![WATCHED.to_owned()],
                 ..pb::WatchCatalogRequest::default()
             };
@@ -120,8 +118,8 @@ impl CatalogCopy {
 async fn readers_see_the_snapshot_and_then_every_change() {
     let cluster = Cluster::start(3).await;
     cluster.function(1, &create("old")).await;
-    let reader = CatalogReader::start(cluster.channel(2), Audience::Gateway);
-    let other = CatalogReader::start(cluster.channel(3), Audience::Gateway);
+    let reader = CatalogReader::start(cluster.channel(2));
+    let other = CatalogReader::start(cluster.channel(3));
     reader
         .until("the snapshot", |c| {
             c.is_complete && c.functions.contains_key("old")
@@ -176,7 +174,7 @@ async fn readers_see_documents_of_the_kinds_that_they_mirror() {
     ] {
         cluster.execute(1, &request).await.unwrap();
     }
-    let reader = CatalogReader::start(cluster.channel(2), Audience::Gateway);
+    let reader = CatalogReader::start(cluster.channel(2));
     let sees = async |what, expected: &[(&str, &str)]| {
         let owned = |(name, text): &(&str, &str)| ((*name).to_owned(), (*text).to_owned());
         let expected: BTreeMap<String, String> = expected.iter().map(owned).collect();
@@ -202,7 +200,7 @@ async fn readers_see_documents_of_the_kinds_that_they_mirror() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_silent_worker_leaves_the_catalog_and_comes_back() {
     let cluster = Cluster::start(1).await;
-    let reader = CatalogReader::start(cluster.channel(1), Audience::Gateway);
+    let reader = CatalogReader::start(cluster.channel(1));
     let worker = ScriptedWorker::start(&cluster, 11, 1).await;
     reader
         .until("the worker", |c| {

@@ -374,7 +374,7 @@ async fn a_forgotten_workers_permits_go_to_another() {
     assert_eq!(response.await.unwrap().outcome(), Outcome::AtLimit);
     let forget = pb::ForgetWorkerRequest {
         id: 11,
-        ..pb::ForgetWorkerRequest::default()
+        force: true,
     };
     cluster.admin(1).forget_worker(forget).await.unwrap();
     until("the permit at the living worker", async || {

@@ -204,7 +204,7 @@ async fn receive(at: &MembersArgs, temporary: &Path, clock: &SharedClock) -> any
         Err(status) => bail!("controller {addr} responded: {}", status.message()),
     };
     let mut out = create_private(temporary)?;
-    let (mut done, mut total) = (0, 0);
+    let mut done = 0;
     let mut progress = Progress::new(clock, "received").into_fn();
     loop {
         let part = match with_deadline(parts.message(), SILENCE).await {
@@ -213,13 +213,14 @@ async fn receive(at: &MembersArgs, temporary: &Path, clock: &SharedClock) -> any
             Err(status) => bail!("controller {addr} broke off: {}", status.message()),
         };
         match part {
-            Some(Part::Head(head)) => total = head.bytes,
+            Some(Part::Head(_)) => {}
             Some(Part::Data(data)) => {
                 done += data.len() as u64;
                 out.write_all(&data)
                     .await
                     .with_context(|| format!("writing {}", temporary.display()))?;
-                progress(done, total);
+                // The size is not known in advance.
+                progress(done, 0);
             }
             None => bail!("controller {addr} is of a later release"),
         }

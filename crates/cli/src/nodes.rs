@@ -177,11 +177,7 @@ pub(crate) async fn forget(args: ForgetArgs) -> anyhow::Result<()> {
 /// Removes a worker from the cluster. Without `force`, a worker that is alive is rejected.
 pub(crate) async fn forget_worker(at: &MembersArgs, id: u64, force: bool) -> anyhow::Result<()> {
     let (addr, channel) = find(at).await?;
-    let request = pb::ForgetWorkerRequest {
-        id,
-        force,
-        check: true,
-    };
+    let request = pb::ForgetWorkerRequest { id, force };
     let mut client = ClusterAdminClient::new(channel);
     match with_deadline(client.forget_worker(request), DEADLINE).await {
         Ok(_) => Ok(()),

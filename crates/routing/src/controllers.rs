@@ -2,16 +2,14 @@
 //! soon, the next one is tried in parallel. Unresponsive controllers are tried last
 //! (`crate::rules::hedge`).
 //!
-//! Three kinds of operations are retried within a deadline: those that definitely did not happen,
-//! reads, and writes that the controllers deduplicate by token. Any other write that may have
-//! happened is not retried, even if it is idempotent, because the retry could overwrite another
-//! client's confirmed write.
+//! Every operation is retried within a deadline. A write has a token, by which the controllers
+//! execute it only once. Otherwise a retry could overwrite another client's confirmed write.
 //!
 //! Code packages are transferred in `blobs`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -27,7 +25,7 @@ use hearth_proto::internal::v1 as pb;
 use pb::catalog_client::CatalogClient;
 use pb::control_client::ControlClient;
 use tonic::{Code, Status};
-use tracing::info;
+use tracing::{debug, info};
 
 use crate::channel::{Dialer, MESSAGE_MAX_BYTES};
 use crate::rejections::UpgradeRejections;
@@ -67,20 +65,7 @@ pub struct ControllerClient {
     preferred: AtomicUsize,
     /// The time limit for an operation as a whole.
     timeout: Duration,
-    /// Whether the controllers deduplicate operations, executing each once however often it is
-    /// sent.
-    take_once: AtomicBool,
     pub(crate) writes: WriteScheduler,
-}
-
-/// The result of a failed attempt.
-enum AttemptFailure {
-    /// The controller did not execute the operation.
-    NotDone,
-    /// The controller cannot guarantee deduplication, and did not execute the operation.
-    NotOnce,
-    /// The controller may have executed the operation.
-    Unknown(Error),
 }
 
 impl ControllerClient {
@@ -98,7 +83,6 @@ impl ControllerClient {
             node_env: node_env.clone(),
             preferred: AtomicUsize::new(0),
             timeout,
-            take_once: AtomicBool::new(false),
             writes: WriteScheduler::new(Arc::clone(&node_env.clock)),
         };
         let known = addrs.iter().map(|addr| controllers.controller(addr));
@@ -230,27 +214,15 @@ impl ControllerClient {
     /// Runs an operation.
     pub async fn execute(&self, request: &ControlRequest) -> Result<ControlReply> {
         let rejections = UpgradeRejections::default();
-        let call = encode_request(request);
+        let mut call = encode_request(request);
         let permit = match written_account(request) {
-            Some(account) => Some(self.writes.admit(account, call.request.len()).await),
+            Some(account) => {
+                call.token = self.node_env.random.uuid();
+                Some(self.writes.admit(account, call.request.len()).await)
+            }
             None => None,
         };
-        let work = async {
-            let once = match written_account(request) {
-                Some(account) => self.supports_deduplication(account).await,
-                None => false,
-            };
-            if !once && is_write(request) {
-                return self.execute_with_retries(&call, &rejections).await;
-            }
-            match self.execute_hedged(&call, once, &rejections).await {
-                // A controller with an earlier release has joined, so deduplication is unavailable.
-                // The operation was not executed, so it is safe to send it again without hedging.
-                Err(ExecuteError::NotOnce) => self.execute_with_retries(&call, &rejections).await,
-                Err(ExecuteError::Response(error)) => Err(error),
-                Ok(reply) => Ok(reply),
-            }
-        };
+        let work = self.execute_hedged(&call, &rejections);
         let done = tokio::time::timeout(self.timeout, work).await;
         if let (Some(permit), Ok(Ok(_))) = (permit, &done) {
             permit.succeed();
@@ -258,35 +230,13 @@ impl ControllerClient {
         done.unwrap_or_else(|_| Err(rejections.into_error()))
     }
 
-    /// Whether the controllers deduplicate operations, which they report in each response. If no
-    /// response has arrived yet, a read is sent to find out. Without that read, a gateway's first
-    /// write, or one soon after a controller starts, could not be retried after the loss of the
-    /// leader.
-    async fn supports_deduplication(&self, account: &AccountId) -> bool {
-        if !self.take_once.load(Relaxed) {
-            let account = account.clone();
-            let question = encode_request(&ControlRequest::GetAccount { account });
-            let rejections = UpgradeRejections::default();
-            drop(self.execute_hedged(&question, false, &rejections).await);
-        }
-        self.take_once.load(Relaxed)
-    }
-
-    /// Runs an operation that is safe to send several times, and hedges it across controllers until
-    /// the overall deadline.
+    /// Hedges an operation across the controllers. The caller's deadline terminates it.
     async fn execute_hedged(
         &self,
         call: &pb::ControlCall,
-        once: bool,
         rejections: &UpgradeRejections,
-    ) -> Result<ControlReply, ExecuteError> {
-        let call = pb::ControlCall {
-            token: self.node_env.random.uuid(),
-            once,
-            ..call.clone()
-        };
+    ) -> Result<ControlReply> {
         let mut running = FuturesUnordered::new();
-        let mut may_have_happened = false;
         loop {
             for controller in self.in_order() {
                 running.push(attempt(controller, call.clone(), rejections));
@@ -297,18 +247,11 @@ impl ControllerClient {
                 };
                 match result {
                     Ok(response) => {
-                        self.note(&controller, &response);
-                        return decode_response(&response).map_err(ExecuteError::Response);
+                        self.on_response(&controller);
+                        return decode_response(&response);
                     }
-                    Err(AttemptFailure::NotOnce) if !may_have_happened && running.is_empty() => {
-                        self.take_once.store(false, Relaxed);
-                        return Err(ExecuteError::NotOnce);
-                    }
-                    Err(AttemptFailure::NotDone | AttemptFailure::NotOnce) => {
-                        self.failed(&controller)
-                    }
-                    Err(AttemptFailure::Unknown(_)) => {
-                        may_have_happened = true;
+                    Err(error) => {
+                        debug!(controller = controller.addr, %error, "an operation is retried");
                         self.failed(&controller);
                     }
                 }
@@ -328,39 +271,6 @@ impl ControllerClient {
         tokio::select! {
             response = running.next() => response,
             () = tokio::time::sleep(HEDGE_AFTER) => None,
-        }
-    }
-
-    fn note(&self, controller: &Arc<ControllerPeer>, response: &pb::ControlAnswer) {
-        self.on_response(controller);
-        self.take_once.store(response.takes_once, Relaxed);
-    }
-
-    /// Runs an operation that must not be sent twice.
-    async fn execute_with_retries(
-        &self,
-        call: &pb::ControlCall,
-        rejections: &UpgradeRejections,
-    ) -> Result<ControlReply> {
-        // The overall deadline terminates this loop.
-        loop {
-            for controller in self.in_order() {
-                let (controller, result) = attempt(controller, call.clone(), rejections).await;
-                match result {
-                    Ok(response) => {
-                        self.note(&controller, &response);
-                        return decode_response(&response);
-                    }
-                    Err(AttemptFailure::NotDone | AttemptFailure::NotOnce) => {
-                        self.failed(&controller)
-                    }
-                    Err(AttemptFailure::Unknown(error)) => {
-                        self.failed(&controller);
-                        return Err(error);
-                    }
-                }
-            }
-            tokio::time::sleep(ROUND_PAUSE).await;
         }
     }
 
@@ -446,18 +356,7 @@ impl ControllerPeer {
 }
 
 /// A controller and the result of an attempt there.
-type Attempt = (
-    Arc<ControllerPeer>,
-    Result<pb::ControlAnswer, AttemptFailure>,
-);
-
-/// The reason why an operation produced no reply.
-enum ExecuteError {
-    /// The controllers cannot deduplicate the operation. Nothing happened.
-    NotOnce,
-    /// The error that a controller returned, or a timeout error.
-    Response(Error),
-}
+type Attempt = (Arc<ControllerPeer>, Result<pb::ControlAnswer>);
 
 fn unavailable(text: &str) -> Error {
     Error::new(ErrorCode::Unavailable, text)
@@ -470,29 +369,18 @@ async fn attempt(
 ) -> Attempt {
     let mut client =
         ControlClient::new(controller.channel.clone()).max_decoding_message_size(MESSAGE_MAX_BYTES);
-    let once = call.once;
     let response = tokio::time::timeout(ATTEMPT_TIMEOUT, client.execute(call)).await;
     let result = match response {
         Ok(Ok(response)) => match decode_response(response.get_ref()) {
             Err(error) if error.is_not_done() => {
-                rejections.add(error);
-                Err(AttemptFailure::NotDone)
+                rejections.add(error.clone());
+                Err(error)
             }
-            Err(error) if error.code == ErrorCode::Unavailable => {
-                Err(AttemptFailure::Unknown(error))
-            }
+            Err(error) if error.code == ErrorCode::Unavailable => Err(error),
             _ => Ok(response.into_inner()),
         },
-        Ok(Err(status)) if is_connect_error(&status) => Err(AttemptFailure::NotDone),
-        Ok(Err(status)) if once && status.code() == Code::FailedPrecondition => {
-            Err(AttemptFailure::NotOnce)
-        }
-        Ok(Err(status)) => Err(AttemptFailure::Unknown(hearth_proto::status::from_status(
-            &status,
-        ))),
-        Err(_) => Err(AttemptFailure::Unknown(unavailable(
-            "a controller did not respond in time",
-        ))),
+        Ok(Err(status)) => Err(hearth_proto::status::from_status(&status)),
+        Err(_) => Err(unavailable("a controller did not respond in time")),
     };
     (controller, result)
 }
@@ -507,11 +395,6 @@ async fn query_capacity(
     let mut client = ControlClient::new(controller.channel.clone());
     let reply = client.need_capacity(request).await;
     (controller, reply)
-}
-
-/// Whether the operation changes anything.
-fn is_write(request: &ControlRequest) -> bool {
-    written_account(request).is_some()
 }
 
 /// Returns the account of an operation that changes something.
@@ -546,22 +429,6 @@ fn written_account(request: &ControlRequest) -> Option<&AccountId> {
 /// Transport errors have a `source`, whereas errors that a controller returned have none.
 pub(crate) fn is_no_response(status: &Status) -> bool {
     status.code() == Code::DeadlineExceeded || std::error::Error::source(status).is_some()
-}
-
-/// Whether the request was never sent because the connection failed. tonic shows this in the
-/// `source` of the status.
-fn is_connect_error(status: &Status) -> bool {
-    let mut source = std::error::Error::source(status);
-    while let Some(error) = source {
-        if error.is::<tonic::ConnectError>() {
-            return true;
-        }
-        if let Some(error) = error.downcast_ref::<std::io::Error>() {
-            return error.kind() == std::io::ErrorKind::ConnectionRefused;
-        }
-        source = error.source();
-    }
-    status.code() == Code::Unavailable && status.message().contains("tcp connect")
 }
 
 #[cfg(test)]

@@ -27,9 +27,11 @@ use hyper_util::rt::TokioExecutor;
 use pb::blobs_server::{Blobs, BlobsServer};
 use pb::catalog_server::CatalogServer;
 use pb::control_server::{Control, ControlServer};
+use pb::segment_store_server::SegmentStoreServer;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::logs::NoSegments;
 use super::worker::{ACCOUNT, FakeWorker};
 use crate::testing::function;
 use crate::{Gateway, Options, Secret, start};
@@ -47,8 +49,6 @@ pub(crate) struct FakeController {
     pub(crate) grants: Option<u32>,
     pub(crate) capacity_requests: AtomicU32,
     pub(crate) gets: AtomicU32,
-    /// Whether controllers deduplicate writes by token, and report this ability.
-    pub(crate) takes_once: AtomicBool,
     /// The stored responses to writes, by idempotency token.
     once: Mutex<BTreeMap<String, Result<ControlReply, Error>>>,
     /// The number of writes that are executed but whose responses are lost.
@@ -179,14 +179,9 @@ impl Control for SharedController {
                 | ControlRequest::QueryDocuments { .. }
         );
         let call = call.into_inner();
-        let takes_once = self.0.takes_once.load(SeqCst);
-        assert!(takes_once || !call.once, "sent again to who cannot tell");
         let known = self.0.once.lock().unwrap().get(&call.token).cloned();
-        let response = match known {
-            Some(response) if call.once => response,
-            _ => self.0.execute(request),
-        };
-        if call.once {
+        let response = known.unwrap_or_else(|| self.0.execute(request));
+        if !call.token.is_empty() {
             let mut once = self.0.once.lock().unwrap();
             once.insert(call.token, response.clone());
         }
@@ -194,10 +189,7 @@ impl Control for SharedController {
         if !is_read && lost.fetch_update(SeqCst, SeqCst, lose).is_ok() {
             return Err(Status::unavailable("the answer was lost"));
         }
-        Ok(Response::new(pb::ControlAnswer {
-            takes_once,
-            ..encode_response(&response)
-        }))
+        Ok(Response::new(encode_response(&response)))
     }
 
     async fn need_capacity(
@@ -328,7 +320,6 @@ pub(crate) async fn cluster_with(
         grants,
         capacity_requests: AtomicU32::new(0),
         gets: AtomicU32::new(0),
-        takes_once: AtomicBool::new(true),
         once: Mutex::default(),
         lost_responses: AtomicU32::new(0),
         not_done: AtomicU32::new(0),
@@ -344,6 +335,7 @@ pub(crate) async fn cluster_with(
         .add_service(CatalogServer::new(SharedController(Arc::clone(
             &controller,
         ))))
+        .add_service(SegmentStoreServer::new(NoSegments))
         .add_service(BlobsServer::new(SharedController(Arc::clone(&controller))));
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
     let mut options = Options {

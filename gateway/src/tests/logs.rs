@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::{Stream, stream};
 use hearth_proto::internal::v1 as pb;
 use pb::function_logs_server::FunctionLogs;
+use pb::segment_store_server::SegmentStore;
 use serde_json::json;
 use tonic::{Request, Response, Status};
 
@@ -106,6 +107,71 @@ impl FunctionLogs for FakeLogs {
         _request: Request<pb::DeleteLogGroupRequest>,
     ) -> Result<Response<pb::DeleteLogGroupReply>, Status> {
         Err(Status::unimplemented("not scripted"))
+    }
+}
+
+/// The segments of a controller to which no worker has uploaded anything.
+pub(super) struct NoSegments;
+
+#[tonic::async_trait]
+impl SegmentStore for NoSegments {
+    type ListGroupsStream = LogPartStream<pb::LogGroupsPart>;
+    type ListStreamsStream = LogPartStream<pb::LogStreamsPart>;
+    type ReadStream = LogPartStream<pb::LogEventsPart>;
+    type ReadMetricsStream = LogPartStream<pb::MetricsPart>;
+    type ListMetricsStream = LogPartStream<pb::MetricsPart>;
+    type UsageStream = LogPartStream<pb::MetricsPart>;
+
+    async fn upload(
+        &self,
+        _: Request<pb::UploadSegmentRequest>,
+    ) -> Result<Response<pb::UploadSegmentReply>, Status> {
+        Err(Status::unimplemented("not scripted"))
+    }
+
+    async fn list_groups(
+        &self,
+        _: Request<pb::ListLogGroupsRequest>,
+    ) -> Result<Response<Self::ListGroupsStream>, Status> {
+        Ok(Response::new(Box::pin(stream::empty())))
+    }
+
+    async fn list_streams(
+        &self,
+        _: Request<pb::ListLogStreamsRequest>,
+    ) -> Result<Response<Self::ListStreamsStream>, Status> {
+        Ok(Response::new(Box::pin(stream::empty())))
+    }
+
+    async fn read(
+        &self,
+        _: Request<pb::ReadLogEventsRequest>,
+    ) -> Result<Response<Self::ReadStream>, Status> {
+        Ok(one(pb::LogEventsPart {
+            last: true,
+            ..Default::default()
+        }))
+    }
+
+    async fn read_metrics(
+        &self,
+        _: Request<pb::SegmentQuery>,
+    ) -> Result<Response<Self::ReadMetricsStream>, Status> {
+        Ok(Response::new(Box::pin(stream::empty())))
+    }
+
+    async fn list_metrics(
+        &self,
+        _: Request<pb::SegmentQuery>,
+    ) -> Result<Response<Self::ListMetricsStream>, Status> {
+        Ok(Response::new(Box::pin(stream::empty())))
+    }
+
+    async fn usage(
+        &self,
+        _: Request<pb::SegmentQuery>,
+    ) -> Result<Response<Self::UsageStream>, Status> {
+        Ok(Response::new(Box::pin(stream::empty())))
     }
 }
 

@@ -123,27 +123,6 @@ async fn a_write_whose_response_was_lost_succeeds() {
     assert_eq!(deleted.status, 204);
 }
 
-/// If the controllers do not support idempotency tokens, a write that may have happened is not
-/// retried. This holds even for deletions, because a second one could delete a function that was
-/// created in the meantime.
-#[tokio::test]
-async fn without_tokens_a_write_whose_response_was_lost_is_not_repeated() {
-    let cluster = plain(&["f"]).await;
-    cluster.controller.takes_once.store(false, SeqCst);
-    let lose = || cluster.controller.lost_responses.store(1, SeqCst);
-    lose();
-    assert_eq!(update(&cluster).await.status, 503);
-    lose();
-    let body = r#"{"ReservedConcurrentExecutions": 1}"#;
-    let path = "/2017-10-31/functions/f/concurrency";
-    assert_eq!(cluster.send("PUT", path, body).await.status, 503);
-    lose();
-    let path = "/2015-03-31/functions/f";
-    assert_eq!(cluster.send("DELETE", path, "").await.status, 503);
-    // The function is gone, so the deletion took effect although its response was lost.
-    assert_eq!(cluster.send("DELETE", path, "").await.status, 404);
-}
-
 async fn update(cluster: &Cluster) -> TestResponse {
     let path = "/2015-03-31/functions/f/configuration";
     cluster.send("PUT", path, r#"{"Timeout": 7}"#).await
@@ -153,16 +132,13 @@ async fn update(cluster: &Cluster) -> TestResponse {
 /// write.
 #[tokio::test]
 async fn a_write_that_a_controller_did_not_do_is_asked_again() {
-    for takes_once in [true, false] {
-        let cluster = plain(&["f"]).await;
-        cluster.controller.takes_once.store(takes_once, SeqCst);
-        cluster.controller.not_done.store(3, SeqCst);
-        let updated = update(&cluster).await;
-        assert_eq!(
-            (updated.status, updated.json()["Timeout"].as_i64()),
-            (200, Some(7))
-        );
-    }
+    let cluster = plain(&["f"]).await;
+    cluster.controller.not_done.store(3, SeqCst);
+    let updated = update(&cluster).await;
+    assert_eq!(
+        (updated.status, updated.json()["Timeout"].as_i64()),
+        (200, Some(7))
+    );
 }
 
 /// A function created at another gateway is found before its catalog update arrives. A missing

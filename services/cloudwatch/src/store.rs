@@ -291,11 +291,10 @@ pub async fn query_all<T: DeserializeOwned>(
     }
     let stored = readers.segments(|client| query_segments::<T>(client, kind, request.clone()));
     match stored.await {
-        Ok(Some(stored)) => {
+        Ok(stored) => {
             all.found.extend(stored.found);
             all.is_complete = !stored.is_incomplete;
         }
-        Ok(None) => {}
         Err(status) if status.code() == Code::ResourceExhausted => {
             let text = "The response is too large. Request a shorter time.";
             return Err(Error::validation(text));

@@ -122,7 +122,7 @@ impl WorkerEvents {
             id: None,
             buffer: VecDeque::new(),
             is_broken: opened.is_err(),
-            parts: opened.ok().flatten().map(Response::into_inner),
+            parts: opened.ok().map(Response::into_inner),
         }
     }
 

@@ -19,7 +19,7 @@ use hearth_proto::internal::v1 as pb;
 use hearth_routing::{ControllerClient, Dialer, DrainHandle, Invoker, MESSAGE_MAX_BYTES};
 use pb::function_logs_client::FunctionLogsClient;
 use pb::segment_store_client::SegmentStoreClient;
-use tonic::{Code, Response, Status, Streaming};
+use tonic::{Response, Status, Streaming};
 use tracing::warn;
 
 use super::merge::{self, EventBatch, EventSelection};
@@ -143,29 +143,20 @@ impl LogReaders {
         }
     }
 
-    /// Queries the segments in the blob store through any controller. Returns `None` if the
-    /// controllers run an earlier release, which has no segments.
+    /// Queries the segments in the blob store through any controller.
     ///
     /// # Errors
     /// No controller responds in full.
-    pub async fn segments<T, F>(
-        &self,
-        call: impl Fn(SegmentClient) -> F,
-    ) -> Result<Option<T>, Status>
+    pub async fn segments<T, F>(&self, call: impl Fn(SegmentClient) -> F) -> Result<T, Status>
     where
         F: Future<Output = Result<T, Status>>,
     {
         let call = |channel| {
             call(SegmentClient::new(channel).max_decoding_message_size(SEGMENTS_PART_BYTES))
         };
-        match self.controllers.query(SEGMENTS_DEADLINE, call).await {
-            Ok(response) => Ok(Some(response)),
-            Err(status) if status.code() == Code::Unimplemented => Ok(None),
-            Err(status) => {
-                warn!(%status, "the records in the blob store cannot be read");
-                Err(status)
-            }
-        }
+        let response = self.controllers.query(SEGMENTS_DEADLINE, call).await;
+        response
+            .inspect_err(|status| warn!(%status, "the records in the blob store cannot be read"))
     }
 
     /// Makes the workers flush the output of a group, and returns their entries for it.
@@ -348,7 +339,7 @@ impl LogReaders {
         };
         let stored = self.segments(call).await;
         let has_responded = stored.is_ok();
-        let found = stored.ok().flatten().unwrap_or_default();
+        let found = stored.unwrap_or_default();
         WorkerListing {
             is_complete: has_responded && found.len() < LIST_MAX,
             lacks_segments: !has_responded,

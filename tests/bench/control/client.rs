@@ -173,7 +173,6 @@ impl ControllerClients {
     ) -> anyhow::Result<tonic::Streaming<pb::CatalogUpdate>> {
         let request = pb::WatchCatalogRequest {
             node_id: 9_100 + turn as u64,
-            audience: pb::watch_catalog_request::Audience::Gateway.into(),
             ..pb::WatchCatalogRequest::default()
         };
         let channel = self.channels[turn % self.channels.len()].clone();

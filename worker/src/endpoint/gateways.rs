@@ -21,7 +21,7 @@ const RECONNECT_GRACE: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug)]
 pub(super) struct GatewayPort {
     pub(super) address: Arc<str>,
-    /// The connector for TLS. `None` for a gateway of an earlier release, which has only plaintext.
+    /// The connector for TLS. `None` if the port serves only plaintext.
     pub(super) tls: Option<RelayConnector>,
     /// Whether the gateway runs on this machine.
     pub(super) is_local: bool,

@@ -13,8 +13,8 @@ use hearth_node::clock::SharedClock;
 use hearth_proto::internal::v1 as pb;
 use pb::catalog_client::CatalogClient;
 use tokio_util::sync::CancellationToken;
-use tonic::{Code, Status};
-use tracing::{debug, info};
+use tonic::Status;
+use tracing::info;
 
 use super::convert::{group_key, rule};
 use crate::controllers::Controllers;
@@ -97,11 +97,6 @@ fn on_result(
     let now_ms = clock.monotonic_ms();
     match request {
         Ok(()) => schedule.on_response(groups_started, now_ms),
-        // The controller runs an older release that has no log group rules.
-        Err(status) if status.code() == Code::Unimplemented => {
-            debug!("the controllers have no log groups");
-            schedule.on_response(groups_started, now_ms);
-        }
         Err(status) => {
             info!(
                 error = status.message(),

@@ -141,7 +141,6 @@ impl CatalogWatcher {
     ) -> Result<(), Status> {
         let request = pb::WatchCatalogRequest {
             node_id: self.invoker.parts.node_id.0,
-            audience: pb::watch_catalog_request::Audience::Gateway.into(),
             addr: self.addr.clone(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
             kinds: self.mirror.kinds().map(str::to_owned).collect(),
