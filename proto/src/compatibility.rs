@@ -13,10 +13,10 @@ fn members_of_later_releases_are_ignored() {
     assert_eq!(pb::WorkerFrame::decode(&later[..]).unwrap().frame, None);
     assert_eq!(pb::WorkerOrder::decode(&later[..]).unwrap().order, None);
     assert_eq!(pb::WorkerReport::decode(&later[..]).unwrap().report, None);
-    let mut rejected = pb::Refused::default().encode_to_vec();
+    let mut rejected = pb::InvokeRejection::default().encode_to_vec();
     rejected.extend_from_slice(b"\x10\x63");
-    let rejected = pb::Refused::decode(&rejected[..]).unwrap();
-    assert_eq!(rejected.reason(), pb::refused::Reason::Unspecified);
+    let rejected = pb::InvokeRejection::decode(&rejected[..]).unwrap();
+    assert_eq!(rejected.reason(), pb::invoke_rejection::Reason::Unspecified);
     let update = pb::CatalogUpdate::decode(&later[..]).unwrap();
     assert_eq!(update, pb::CatalogUpdate::default());
     let cluster = br#"{"Cluster":{"cluster_id":"c","leader":null,"term":0,"applied":0,"nodes":[],"mood":"good"}}"#;

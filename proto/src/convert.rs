@@ -52,18 +52,18 @@ pub fn decode_request(call: &pb::ControlCall) -> Result<ControlRequest, ConvertE
 }
 
 /// Converts a response into its message.
-pub fn encode_response(response: &Result<ControlReply>) -> pb::ControlAnswer {
+pub fn encode_response(response: &Result<ControlReply>) -> pb::ControlResponse {
     let result = match response {
-        Ok(reply) => pb::control_answer::Result::Reply(encode(reply)),
-        Err(error) => pb::control_answer::Result::Error(encode(error)),
+        Ok(reply) => pb::control_response::Result::Reply(encode(reply)),
+        Err(error) => pb::control_response::Result::Error(encode(error)),
     };
-    pb::ControlAnswer {
+    pb::ControlResponse {
         result: Some(result),
     }
 }
 
 /// Reads a response from its message. A response that cannot be read is an internal error.
-pub fn decode_response(response: &pb::ControlAnswer) -> Result<ControlReply> {
+pub fn decode_response(response: &pb::ControlResponse) -> Result<ControlReply> {
     let unreadable = |e: &dyn std::fmt::Display| {
         Error::new(
             ErrorCode::Internal,
@@ -71,10 +71,10 @@ pub fn decode_response(response: &pb::ControlAnswer) -> Result<ControlReply> {
         )
     };
     match &response.result {
-        Some(pb::control_answer::Result::Reply(bytes)) => {
+        Some(pb::control_response::Result::Reply(bytes)) => {
             serde_json::from_slice(bytes).map_err(|e| unreadable(&e))
         }
-        Some(pb::control_answer::Result::Error(bytes)) => {
+        Some(pb::control_response::Result::Error(bytes)) => {
             Err(serde_json::from_slice(bytes).unwrap_or_else(|e| unreadable(&e)))
         }
         None => Err(unreadable(&"empty")),

@@ -306,7 +306,7 @@ impl VpcInterfaces {
     ) -> Result<InterfacesReply, Status> {
         let (close, is_opening) = (agreed.unused.clone(), open.is_some());
         let request = serde_json::to_vec(&InterfacesRequest { open, close });
-        let call = pb::InterfacesCall {
+        let call = pb::InterfacesRequest {
             node_id: self.node_id,
             request: request.map_err(internal)?.into(),
         };

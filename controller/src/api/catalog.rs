@@ -178,8 +178,8 @@ impl Catalog for CatalogService {
 
     async fn interfaces(
         &self,
-        request: Request<pb::InterfacesCall>,
-    ) -> Result<Response<pb::InterfacesAnswer>, Status> {
+        request: Request<pb::InterfacesRequest>,
+    ) -> Result<Response<pb::InterfacesReply>, Status> {
         let worker = request.get_ref().node_id;
         grpc::check_claim(request.extensions(), NodeRole::Worker, worker)?;
         let caller = calling_worker(&request);

@@ -49,7 +49,7 @@ impl Control for ControlService {
     async fn execute(
         &self,
         call: Request<pb::ControlCall>,
-    ) -> Result<Response<pb::ControlAnswer>, Status> {
+    ) -> Result<Response<pb::ControlResponse>, Status> {
         let request = convert::decode_request(call.get_ref())
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         if request == ControlRequest::ClusterStatus {
@@ -117,7 +117,7 @@ impl ControlService {
     async fn status(
         &self,
         call: Request<pb::ControlCall>,
-    ) -> Result<Response<pb::ControlAnswer>, Status> {
+    ) -> Result<Response<pb::ControlResponse>, Status> {
         let leader = self.leader.borrow().clone();
         if leader.is_none()
             && let Ok(channel) = self.controllers.to_leader_once(&call)
@@ -147,7 +147,7 @@ impl ControlService {
         call: Request<pb::ControlCall>,
         account: AccountId,
         name: FunctionName,
-    ) -> Result<Response<pb::ControlAnswer>, Status> {
+    ) -> Result<Response<pb::ControlResponse>, Status> {
         let leader = self.leader.borrow().clone();
         let Some(leader) = leader else {
             return self.forward(call).await;
@@ -183,7 +183,7 @@ impl ControlService {
         &self,
         call: Request<pb::ControlCall>,
         account: Option<AccountId>,
-    ) -> Result<Response<pb::ControlAnswer>, Status> {
+    ) -> Result<Response<pb::ControlResponse>, Status> {
         let leader = self.leader.borrow().clone();
         let Some(leader) = leader else {
             return self.forward(call).await;
@@ -205,7 +205,7 @@ impl ControlService {
     async fn forward(
         &self,
         call: Request<pb::ControlCall>,
-    ) -> Result<Response<pb::ControlAnswer>, Status> {
+    ) -> Result<Response<pb::ControlResponse>, Status> {
         let mut client = ControlClient::new(self.controllers.to_leader_once(&call)?);
         let call = client.execute(forwarded(call.into_inner()));
         grpc::with_deadline(call, STATUS_TIMEOUT).await

@@ -25,8 +25,8 @@ type MetadataLog = Consensus<ReplicatedState>;
 pub(super) async fn sync_interfaces(
     log: &MetadataLog,
     caller: Option<NodeId>,
-    call: pb::InterfacesCall,
-) -> Result<pb::InterfacesAnswer, Status> {
+    call: pb::InterfacesRequest,
+) -> Result<pb::InterfacesReply, Status> {
     let worker = NodeId(call.node_id);
     let request: InterfacesRequest = serde_json::from_slice(&call.request)
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -48,7 +48,7 @@ pub(super) async fn sync_interfaces(
         refusal: rejection,
     });
     let reply = serde_json::to_vec(&reply).map_err(|error| Status::internal(error.to_string()))?;
-    Ok(pb::InterfacesAnswer {
+    Ok(pb::InterfacesReply {
         reply: reply.into(),
     })
 }

@@ -22,7 +22,7 @@ impl SourceReaders {
         now: MonotonicMs,
     ) -> Result<pb::EventSourcesReply, Status> {
         let mut gateways = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if !gateways.record_poll(term, NodeId(request.node_id), request.leaves, now) {
+        if !gateways.record_poll(term, NodeId(request.node_id), request.is_leaving, now) {
             return Err(Status::unavailable(
                 "the leader is new and does not know all gateways yet",
             ));

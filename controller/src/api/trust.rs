@@ -154,10 +154,10 @@ impl TrustService {
         bundle: &CaBundle,
         request: &[u8],
         name: &NodeName,
-    ) -> Result<Response<pb::SignedReply>, Status> {
+    ) -> Result<Response<pb::CertificateReply>, Status> {
         let signed = authority.sign(request, name, self.now_ms(), self.certificate_life);
         let chain = signed.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        Ok(Response::new(pb::SignedReply {
+        Ok(Response::new(pb::CertificateReply {
             chain,
             bundle: bundle.pem(),
         }))
@@ -179,7 +179,7 @@ impl Trust for TrustService {
     async fn join(
         &self,
         request: Request<pb::JoinRequest>,
-    ) -> Result<Response<pb::SignedReply>, Status> {
+    ) -> Result<Response<pb::CertificateReply>, Status> {
         let join = request.into_inner();
         if join.cluster_id != self.cluster_id {
             return Err(Status::failed_precondition(format!(
@@ -241,7 +241,7 @@ impl Trust for TrustService {
     async fn renew(
         &self,
         request: Request<pb::RenewRequest>,
-    ) -> Result<Response<pb::SignedReply>, Status> {
+    ) -> Result<Response<pb::CertificateReply>, Status> {
         let caller = request.extensions().get::<Peer>().map(|peer| &peer.caller);
         let Some(Caller::Node(name)) = caller else {
             return Err(Status::unauthenticated(

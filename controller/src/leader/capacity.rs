@@ -152,9 +152,9 @@ impl LeaderTerm {
             return;
         };
         let waiter = Waiter {
-            wanted: request.wanted,
+            wanted: request.missing_permits,
             memory_mib: request.memory_mib,
-            refused_by: request.refused_by.into_iter().map(NodeId).collect(),
+            rejected_by: request.rejected_by.into_iter().map(NodeId).collect(),
             ejected: request.ejected.into_iter().map(NodeId).collect(),
             preference: WorkerPreference {
                 workers: request.preferred.into_iter().map(NodeId).collect(),
@@ -332,7 +332,7 @@ impl LeaderTerm {
         self.needs.respond(key, |waiter| {
             let left: BTreeSet<NodeId> = workers
                 .iter()
-                .filter(|w| !waiter.refused_by.contains(w))
+                .filter(|w| !waiter.rejected_by.contains(w))
                 .copied()
                 .collect();
             if left.is_empty() {

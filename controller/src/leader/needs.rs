@@ -37,7 +37,7 @@ pub(crate) struct Waiter {
     /// Memory of one sandbox of the version, MB. Zero means the memory size of the function's
     /// `$LATEST`.
     pub(crate) memory_mib: u32,
-    pub(crate) refused_by: BTreeSet<NodeId>,
+    pub(crate) rejected_by: BTreeSet<NodeId>,
     /// Workers that this gateway has ejected from its load balancing, and so sends no invocations
     /// to.
     pub(crate) ejected: BTreeSet<NodeId>,
@@ -194,7 +194,7 @@ impl CapacityRequests {
     pub(crate) fn exhausted(&self, key: &NeedKey) -> BTreeSet<NodeId> {
         let groups = self.groups.get(key).into_iter();
         let waiters = groups.flat_map(WaiterGroup::pending);
-        let exhausted = waiters.flat_map(|w| w.refused_by.difference(&w.ejected));
+        let exhausted = waiters.flat_map(|w| w.rejected_by.difference(&w.ejected));
         exhausted.copied().collect()
     }
 
@@ -283,7 +283,7 @@ impl CapacityRequests {
                 .iter_mut()
                 .filter(|w| !w.ejected.contains(&worker))
             {
-                waiter.refused_by.remove(&worker);
+                waiter.rejected_by.remove(&worker);
             }
             if group
                 .awaiting
@@ -403,7 +403,7 @@ mod tests {
         let waiter = Waiter {
             wanted: requested,
             memory_mib: 0,
-            refused_by: BTreeSet::new(),
+            rejected_by: BTreeSet::new(),
             ejected: ejected.iter().copied().map(NodeId).collect(),
             preference: WorkerPreference::default(),
             reply,

@@ -200,7 +200,7 @@ impl LeaderTerm {
             .read(|machine| machine.state().restore_id.clone());
         self.order(
             worker,
-            Order::Registered(pb::Registered {
+            Order::RegisterReply(pb::RegisterReply {
                 lease_ms,
                 restore_id,
             }),
@@ -253,9 +253,9 @@ impl LeaderTerm {
                 self.reservations.on_heartbeat(worker, &heartbeat);
                 self.on_heartbeat(worker, heartbeat);
             }
-            Report::GrantTaken(taken) => self.on_grant_taken(worker, &taken),
-            Report::ShrinkAnswer(response) => self.on_shrink_response(worker, &response),
-            Report::Prepared(prepared) => self.on_prepared(worker, &prepared),
+            Report::GrantAck(taken) => self.on_grant_taken(worker, &taken),
+            Report::ShrinkReply(response) => self.on_shrink_response(worker, &response),
+            Report::PrepareReply(prepared) => self.on_prepared(worker, &prepared),
         }
     }
 
@@ -303,7 +303,7 @@ impl LeaderTerm {
                 archives: archives.collect(),
             };
         }
-        observed.kept = provisioned_sandboxes(&heartbeat.kept);
+        observed.kept = provisioned_sandboxes(&heartbeat.provisioned);
         let in_flight = heartbeat.pools.iter().map(|used| used.in_flight);
         let in_flight = in_flight.fold(0, u32::saturating_add);
         self.observed.on_load(worker, in_flight);
@@ -372,7 +372,7 @@ impl LeaderTerm {
         }
     }
 
-    fn on_grant_taken(&mut self, worker: NodeId, taken: &pb::GrantTaken) {
+    fn on_grant_taken(&mut self, worker: NodeId, taken: &pb::GrantAck) {
         let Ok(pool) = convert::required_pool(taken.pool.as_ref()) else {
             return;
         };
@@ -389,7 +389,7 @@ impl LeaderTerm {
         }
     }
 
-    fn on_shrink_response(&mut self, worker: NodeId, response: &pb::ShrinkAnswer) {
+    fn on_shrink_response(&mut self, worker: NodeId, response: &pb::ShrinkReply) {
         let Ok(pool) = convert::required_pool(response.pool.as_ref()) else {
             return;
         };
@@ -407,7 +407,7 @@ impl LeaderTerm {
         self.push_commits(change);
     }
 
-    fn on_prepared(&mut self, worker: NodeId, prepared: &pb::Prepared) {
+    fn on_prepared(&mut self, worker: NodeId, prepared: &pb::PrepareReply) {
         let key = convert::version_key(
             &prepared.account,
             &prepared.function,
@@ -543,7 +543,9 @@ fn registration(register: pb::RegisterWorker) -> Option<Registration> {
 }
 
 /// Returns the sandboxes that a worker reports for provisioned concurrency, by pool.
-fn provisioned_sandboxes(provisioned: &[pb::Kept]) -> BTreeMap<PoolKey, ProvisionedSandboxes> {
+fn provisioned_sandboxes(
+    provisioned: &[pb::ProvisionedSandboxes],
+) -> BTreeMap<PoolKey, ProvisionedSandboxes> {
     provisioned
         .iter()
         .filter_map(|provisioned| {

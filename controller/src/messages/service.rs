@@ -91,8 +91,13 @@ impl pb::message_log_server::MessageLog for MessageLogService {
                 .map_err(|_| invalid("details"))?,
             payload_bytes: u32::try_from(request_body.payload.len()).unwrap_or(u32::MAX),
             due: UnixMs(now.0.saturating_add(u64::from(request_body.delay_ms))),
-            terms: request_body.terms.map(|terms| {
-                QueueMessageOptions::new(now, terms.keep_ms, terms.group, terms.unique)
+            terms: request_body.queue_options.map(|queue| {
+                QueueMessageOptions::new(
+                    now,
+                    queue.retention_ms,
+                    queue.group,
+                    queue.deduplication_id,
+                )
             }),
         };
         let id = message.id.clone();
@@ -188,8 +193,8 @@ impl pb::message_log_server::MessageLog for MessageLogService {
             }
         });
         let changes = changes.collect::<Result<_, Status>>()?;
-        let taken = self.commit(group, changes).await?;
-        Ok(Response::new(pb::ChangeMessagesReply { taken }))
+        let applied = self.commit(group, changes).await?;
+        Ok(Response::new(pb::ChangeMessagesReply { applied }))
     }
 
     async fn find(

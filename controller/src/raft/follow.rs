@@ -354,7 +354,7 @@ impl<M: Machine> ConsensusInner<M> {
                     index: applied.index,
                     reply: applied.reply.into(),
                 }),
-                Some(Reply::Refusal(rejection)) => Err(rejection_from_pb(rejection)),
+                Some(Reply::Rejection(rejection)) => Err(rejection_from_pb(rejection)),
                 None => Err(RequestFailure::Unknown(
                     "the leader's response is empty".to_owned(),
                 )),
@@ -386,7 +386,7 @@ impl<M: Machine> ConsensusInner<M> {
             .map_err(|status| RequestFailure::Unavailable(status.message().to_owned()))?;
         match reply.into_inner().result {
             Some(Reply::Index(index)) => Ok(index),
-            Some(Reply::Refusal(rejection)) => Err(rejection_from_pb(rejection)),
+            Some(Reply::Rejection(rejection)) => Err(rejection_from_pb(rejection)),
             None => Err(RequestFailure::Unavailable(
                 "the response is empty".to_owned(),
             )),
@@ -395,15 +395,15 @@ impl<M: Machine> ConsensusInner<M> {
 }
 
 /// Converts a request failure to its protobuf form.
-pub(super) fn rejection_to_pb(rejection: RequestFailure) -> pb::ForwardRefusal {
-    use pb::forward_refusal::Kind;
+pub(super) fn rejection_to_pb(rejection: RequestFailure) -> pb::ForwardRejection {
+    use pb::forward_rejection::Kind;
     let (kind, leader, detail) = match rejection {
         RequestFailure::NotLeader(leader) => (Kind::NotLeader, leader, String::new()),
         RequestFailure::TooLarge(bytes) => (Kind::TooLarge, None, bytes.to_string()),
         RequestFailure::Unavailable(detail) => (Kind::Unavailable, None, detail),
         RequestFailure::Unknown(detail) => (Kind::OutcomeUnknown, None, detail),
     };
-    pb::ForwardRefusal {
+    pb::ForwardRejection {
         kind: kind.into(),
         leader: leader.map(|(id, address)| codec::address_to_pb(id, address)),
         detail,
@@ -412,8 +412,8 @@ pub(super) fn rejection_to_pb(rejection: RequestFailure) -> pb::ForwardRefusal {
 
 /// Converts a request failure from its protobuf form. An unrecognized kind, sent by a newer
 /// release, is treated as an unknown outcome.
-fn rejection_from_pb(rejection: pb::ForwardRefusal) -> RequestFailure {
-    use pb::forward_refusal::Kind;
+fn rejection_from_pb(rejection: pb::ForwardRejection) -> RequestFailure {
+    use pb::forward_rejection::Kind;
     match rejection.kind() {
         Kind::NotLeader => RequestFailure::NotLeader(
             rejection

@@ -281,11 +281,11 @@ impl<M: Machine> RaftPeer for PeerService<M> {
         use pb::forward_reply::Result as Reply;
         let message = self.authorize(request, |message| message.header.as_ref())?;
         let result = match self.inner.propose_here(message.command).await {
-            Ok(proposed) => Reply::Applied(pb::Applied {
+            Ok(proposed) => Reply::Applied(pb::AppliedCommand {
                 index: proposed.index,
                 reply: proposed.reply.into(),
             }),
-            Err(rejection) => Reply::Refusal(follow::rejection_to_pb(rejection)),
+            Err(rejection) => Reply::Rejection(follow::rejection_to_pb(rejection)),
         };
         Ok(Response::new(pb::ForwardReply {
             result: Some(result),
@@ -300,7 +300,7 @@ impl<M: Machine> RaftPeer for PeerService<M> {
         self.authorize(request, |message| message.header.as_ref())?;
         let result = match self.inner.read_index_here().await {
             Ok(index) => Reply::Index(index),
-            Err(rejection) => Reply::Refusal(follow::rejection_to_pb(rejection)),
+            Err(rejection) => Reply::Rejection(follow::rejection_to_pb(rejection)),
         };
         Ok(Response::new(pb::ReadIndexReply {
             result: Some(result),

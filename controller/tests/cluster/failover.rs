@@ -89,7 +89,7 @@ async fn a_leader_without_a_majority_soon_says_nothing_of_capacity() {
         gateway_id: 5,
         account: account().as_str().into(),
         function: "made-elsewhere".into(),
-        wanted: 1,
+        missing_permits: 1,
         ..pb::NeedCapacityRequest::default()
     };
     until("no answer about capacity", async || {

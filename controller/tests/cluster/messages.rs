@@ -105,7 +105,7 @@ async fn change(
         let mut client = MessageLogClient::new(cluster.channel(at));
         client.change(request.clone()).await
     });
-    Ok(reply.await?.into_inner().taken[0])
+    Ok(reply.await?.into_inner().applied[0])
 }
 
 /// Waits until a message can be leased, and returns it.

@@ -162,7 +162,7 @@ impl ScriptedWorker {
 }
 
 fn shrink_response(response: &ShrinkResponse) -> Report {
-    Report::ShrinkAnswer(pb::ShrinkAnswer {
+    Report::ShrinkReply(pb::ShrinkReply {
         pool: Some((&response.pool).into()),
         permits: response.n,
         base_sequence: response.base.0,
@@ -224,7 +224,7 @@ impl SessionTask {
                             assert!(hint.leader_id == 0 || hint.leader_addr == name(hint.leader_id));
                             return;
                         }
-                        Order::Registered(_) => {
+                        Order::RegisterReply(_) => {
                             is_registered = true;
                             self.known.lock().unwrap().leader = Some(controller);
                         }
@@ -274,7 +274,7 @@ impl SessionTask {
             draining: false,
             session: renewal.session,
             runtimes: None,
-            kept: Vec::new(),
+            provisioned: Vec::new(),
             capacity: Some(pb::WorkerCapacity {
                 total_mib: 4_096,
                 free_mib: 4_096,
@@ -287,7 +287,7 @@ impl SessionTask {
     fn on_order(&self, order: Order) -> Option<Report> {
         let mut known = self.known.lock().unwrap();
         match order {
-            Order::NotLeader(_) | Order::Registered(_) | Order::SetDraining(_) => None,
+            Order::NotLeader(_) | Order::RegisterReply(_) | Order::SetDraining(_) => None,
             Order::SetReservations(order) => {
                 known.reservations.push(order.reservations);
                 None
@@ -312,7 +312,7 @@ impl SessionTask {
                     *count += 1;
                     return None;
                 }
-                let taken = pb::GrantTaken {
+                let taken = pb::GrantAck {
                     pool: grant.pool.clone(),
                     sequence: grant.sequence,
                 };
@@ -324,7 +324,7 @@ impl SessionTask {
                     session: grant.session,
                 };
                 let is_new = known.permits.on_grant(&grant, now());
-                is_new.then_some(Report::GrantTaken(taken))
+                is_new.then_some(Report::GrantAck(taken))
             }
             Order::Shrink(shrink) => {
                 let shrink = ShrinkRequest {
@@ -340,7 +340,7 @@ impl SessionTask {
             Order::Prepare(prepare) => {
                 known.prepared.push(prepare.clone());
                 let response = known.prepare_result.clone()?;
-                Some(Report::Prepared(pb::Prepared {
+                Some(Report::PrepareReply(pb::PrepareReply {
                     account: prepare.account,
                     function: prepare.function,
                     version: prepare.version,

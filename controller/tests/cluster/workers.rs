@@ -35,15 +35,15 @@ pub(crate) async fn need(
     id: u64,
     name: &str,
     expected: u32,
-    refused_by: &[u64],
+    rejected_by: &[u64],
 ) -> pb::NeedCapacityReply {
     let request = pb::NeedCapacityRequest {
         version: String::new(),
         gateway_id: 5,
         account: account().as_str().into(),
         function: name.into(),
-        wanted: expected,
-        refused_by: refused_by.to_vec(),
+        missing_permits: expected,
+        rejected_by: rejected_by.to_vec(),
         ejected: Vec::new(),
         ..pb::NeedCapacityRequest::default()
     };
@@ -162,8 +162,8 @@ async fn an_idle_permit_moves_away_from_a_worker_that_does_not_keep_up() {
         gateway_id: 5,
         account: account().as_str().into(),
         function: "f".into(),
-        wanted: 1,
-        refused_by: vec![11],
+        missing_permits: 1,
+        rejected_by: vec![11],
         ejected: vec![11],
         ..pb::NeedCapacityRequest::default()
     };
@@ -189,7 +189,7 @@ async fn the_only_permit_goes_to_the_preferred_worker_and_moves_only_for_an_idle
             gateway_id: 5,
             account: account().as_str().into(),
             function: "f".into(),
-            wanted: 1,
+            missing_permits: 1,
             preferred: vec![preferred],
             only_preferred,
             ..pb::NeedCapacityRequest::default()
@@ -226,8 +226,8 @@ async fn a_permit_on_its_way_to_another_worker_is_waited_for() {
             gateway_id: 5,
             account: account().as_str().into(),
             function: name.into(),
-            wanted: 1,
-            refused_by: vec![holder],
+            missing_permits: 1,
+            rejected_by: vec![holder],
             ejected: vec![holder],
             ..pb::NeedCapacityRequest::default()
         };

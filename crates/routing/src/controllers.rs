@@ -356,7 +356,7 @@ impl ControllerPeer {
 }
 
 /// A controller and the result of an attempt there.
-type Attempt = (Arc<ControllerPeer>, Result<pb::ControlAnswer>);
+type Attempt = (Arc<ControllerPeer>, Result<pb::ControlResponse>);
 
 fn unavailable(text: &str) -> Error {
     Error::new(ErrorCode::Unavailable, text)

@@ -112,7 +112,7 @@ impl MessageLog {
     async fn keep(
         &self,
         message: OutgoingMessage,
-        terms: Option<pb::QueueTerms>,
+        queue_options: Option<pb::QueueOptions>,
         is_optional: bool,
     ) -> Result<pb::AppendMessageReply> {
         let (account, bytes) = (&message.target.account, message.payload.len());
@@ -123,7 +123,7 @@ impl MessageLog {
             details: json(&message.details)?,
             payload: message.payload,
             delay_ms: millis(message.delay),
-            terms,
+            queue_options,
             is_optional,
         };
         let append =
@@ -189,10 +189,10 @@ impl Messages for MessageLog {
     }
 
     async fn send(&self, message: OutgoingMessage, terms: MessageOptions) -> Result<SendReceipt> {
-        let terms = pb::QueueTerms {
-            keep_ms: u64::try_from(terms.keep.as_millis()).unwrap_or(u64::MAX),
+        let terms = pb::QueueOptions {
+            retention_ms: u64::try_from(terms.keep.as_millis()).unwrap_or(u64::MAX),
             group: terms.group,
-            unique: terms.unique,
+            deduplication_id: terms.unique,
         };
         let stored = self.keep(message, Some(terms), false).await?;
         Ok(SendReceipt {
@@ -272,7 +272,7 @@ impl Messages for MessageLog {
             async |mut client: MessageLogClient<Channel>| client.change(request.clone()).await;
         self.call_with_failover(change)
             .await
-            .map(|reply| reply.taken)
+            .map(|reply| reply.applied)
     }
 }
 

@@ -164,7 +164,7 @@ impl Control for SharedController {
     async fn execute(
         &self,
         call: Request<pb::ControlCall>,
-    ) -> Result<Response<pb::ControlAnswer>, Status> {
+    ) -> Result<Response<pb::ControlResponse>, Status> {
         let request = decode_request(call.get_ref()).unwrap();
         let lose = |left: u32| left.checked_sub(1);
         if self.0.not_done.fetch_update(SeqCst, SeqCst, lose).is_ok() {

@@ -145,7 +145,7 @@ impl FakeWorker {
                     starting: starting.get(function).copied().unwrap_or(0),
                     busy: 0,
                     received: self.received(function),
-                    begun: 0,
+                    started_count: 0,
                     charge_mib: 0,
                     is_cpu_bound: false,
                 })
@@ -184,8 +184,8 @@ impl FakeWorker {
         add(&self.counts.received, function.clone(), 1);
         let received = self.received(&function);
         let idle = get(&self.counts.idle, &function);
-        let reject = |reason: pb::refused::Reason| {
-            Out::Refused(pb::Refused {
+        let reject = |reason: pb::invoke_rejection::Reason| {
+            Out::Rejection(pb::InvokeRejection {
                 id,
                 reason: reason.into(),
                 idle: 0,
@@ -219,14 +219,16 @@ impl FakeWorker {
                 };
                 send(out, Out::Response(failed)).await;
             }
-            "no-permit" => send(out, reject(pb::refused::Reason::NoPermit)).await,
+            "no-permit" => send(out, reject(pb::invoke_rejection::Reason::NoPermit)).await,
             // Reject the first five invocations for lack of a permit, although the worker's load
             // reports claim that it has permits.
             "busy-at-first" if received <= 5 => {
-                send(out, reject(pb::refused::Reason::NoPermit)).await;
+                send(out, reject(pb::invoke_rejection::Reason::NoPermit)).await;
                 send(out, Out::Load(self.load())).await;
             }
-            "picky" if self.id == 1 => send(out, reject(pb::refused::Reason::SandboxDied)).await,
+            "picky" if self.id == 1 => {
+                send(out, reject(pb::invoke_rejection::Reason::SandboxDied)).await
+            }
             "dies" => return false,
             "leaves" if self.id == 1 => {
                 send(out, Out::Closing(pb::Closing {})).await;
@@ -263,10 +265,10 @@ fn version(function: &str, generation: u64) -> pb::Version {
     }
 }
 
-fn unknown(start: pb::StartSandboxes) -> pb::StartRefused {
-    pb::StartRefused {
+fn unknown(start: pb::StartSandboxes) -> pb::StartRejection {
+    pb::StartRejection {
         version: start.version,
-        reason: pb::start_refused::Reason::UnknownVersion.into(),
+        reason: pb::start_rejection::Reason::UnknownVersion.into(),
         detail: String::new(),
     }
 }
@@ -314,7 +316,7 @@ async fn run(worker: Arc<FakeWorker>, out: Sender, frames: &mut IncomingFrames<p
     while let Some(Ok(frame)) = frames.next().await {
         let _ = frozen.wait_for(|frozen| !frozen).await;
         let whole = match frame.frame.unwrap() {
-            In::Hello(_) | In::HeartbeatAnswer(_) | In::Credit(_) => None,
+            In::Hello(_) | In::HeartbeatReply(_) | In::Credit(_) => None,
             In::Invoke(mut invoke) => {
                 let first = std::mem::take(&mut invoke.payload);
                 note_piece(&worker, first.len());
@@ -336,7 +338,7 @@ async fn run(worker: Arc<FakeWorker>, out: Sender, frames: &mut IncomingFrames<p
                 None
             }
             In::Start(start) if start.version.as_ref().unwrap().generation < worker.generation => {
-                send(&out, Out::StartRefused(unknown(start))).await;
+                send(&out, Out::StartRejection(unknown(start))).await;
                 None
             }
             In::Start(start) => {

@@ -53,7 +53,9 @@ pub async fn write(cx: &Context) -> bool {
 async fn send(cx: &Context, worker: NodeId, client: &mut Client, part: &[UsageRecord]) -> bool {
     // Usage always serializes to JSON.
     let used = serde_json::to_vec(part).unwrap_or_default();
-    let request = pb::AddUsageRequest { used: used.into() };
+    let request = pb::AddUsageRequest {
+        records: used.into(),
+    };
     let response = with_deadline(cx, client.add_usage(request)).await;
     let response =
         response.inspect_err(|status| debug!(%worker, %status, "a worker took no usage"));

@@ -108,9 +108,9 @@ async fn append(cx: &Context, workers: Vec<(NodeId, Client)>, part: &[Point]) ->
     };
     for (id, mut client) in workers {
         match with_deadline(cx, client.append(request.clone())).await {
-            Ok(reply) if reply.get_ref().refused == 0 => return Ok(()),
+            Ok(reply) if reply.get_ref().rejected_count == 0 => return Ok(()),
             Ok(reply) => {
-                let rejected = reply.get_ref().refused;
+                let rejected = reply.get_ref().rejected_count;
                 let text = format!(
                     "There is no room for {rejected} values of new metrics. Use fewer values of dimensions."
                 );

@@ -138,8 +138,8 @@ impl ControllerClients {
             gateway_id: 1,
             account: self.account.as_str().to_owned(),
             function: name.to_string(),
-            wanted: 1,
-            refused_by: Vec::new(),
+            missing_permits: 1,
+            rejected_by: Vec::new(),
             ejected: Vec::new(),
             ..pb::NeedCapacityRequest::default()
         };

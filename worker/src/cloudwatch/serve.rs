@@ -109,7 +109,9 @@ impl MetricStore for MetricService {
         let rejected =
             rejected.ok_or_else(|| Status::unavailable("this worker keeps no metrics"))?;
         self.0.upload_if_draining().await;
-        Ok(Response::new(pb::AppendMetricsReply { refused: rejected }))
+        Ok(Response::new(pb::AppendMetricsReply {
+            rejected_count: rejected,
+        }))
     }
 
     async fn read(
@@ -140,7 +142,7 @@ impl MetricStore for MetricService {
         &self,
         request: Request<pb::AddUsageRequest>,
     ) -> Result<Response<pb::AddUsageReply>, Status> {
-        let used: Vec<UsageRecord> = parse(&request.into_inner().used)?;
+        let used: Vec<UsageRecord> = parse(&request.into_inner().records)?;
         let usage = self.0.measured().usage.clone();
         let usage = usage.ok_or_else(|| Status::unavailable("this worker keeps no usage"))?;
         let added = blocking::run(move || usage.add(&used)).await;

@@ -18,7 +18,7 @@ use hearth_node::tls::NodeRole;
 use hearth_proto::convert::required_version;
 use hearth_proto::internal::v1 as pb;
 use pb::gateway_frame::Frame;
-use pb::refused::Reason;
+use pb::invoke_rejection::Reason;
 use pb::worker_frame::Frame as Say;
 use tokio::sync::Semaphore;
 use tonic::Extensions;
@@ -132,7 +132,7 @@ impl FrameReader {
                 let endpoint = &self.engine.sources.endpoint;
                 self.listed = endpoint.register_gateway(&hello, self.peer, self.transport);
             }
-            Some(Frame::HeartbeatAnswer(response)) => self.terms.on_response(&response),
+            Some(Frame::HeartbeatReply(response)) => self.terms.on_response(&response),
             // A frame type that this worker does not know comes from a newer gateway, and is
             // ignored.
             None => {}
@@ -288,7 +288,7 @@ impl FrameReader {
     /// Starts sandboxes. If the worker has not run the function yet, it first gets the function's
     /// document from a controller.
     fn on_start(&self, start: pb::StartSandboxes) {
-        use pb::start_refused::Reason as No;
+        use pb::start_rejection::Reason as No;
         self.outbox.on_start_requested();
         let key = match required_version(start.version.as_ref()) {
             Ok(key) => key,
@@ -322,10 +322,10 @@ fn begin_start(engine: &Arc<Engine>, outbox: &Outbox, key: &VersionKey, start: p
 fn reject_start(
     outbox: &Outbox,
     start: pb::StartSandboxes,
-    reason: pb::start_refused::Reason,
+    reason: pb::start_rejection::Reason,
     detail: String,
 ) {
-    outbox.send_frame(Say::StartRefused(pb::StartRefused {
+    outbox.send_frame(Say::StartRejection(pb::StartRejection {
         version: start.version,
         reason: reason.into(),
         detail,

@@ -66,7 +66,7 @@ impl HeartbeatLease {
     }
 
     /// Handles the gateway's response to a heartbeat.
-    pub(super) fn on_response(&self, response: &pb::HeartbeatAnswer) {
+    pub(super) fn on_response(&self, response: &pb::HeartbeatReply) {
         let mut state = self.lock();
         state.interval = HeartbeatInterval::requested(response.interval_ms);
         let interval = state.interval;
@@ -88,8 +88,8 @@ mod tests {
 
     use super::*;
 
-    fn heartbeat_response(sent_at_ms: u64, interval_ms: u64) -> pb::HeartbeatAnswer {
-        pb::HeartbeatAnswer {
+    fn heartbeat_response(sent_at_ms: u64, interval_ms: u64) -> pb::HeartbeatReply {
+        pb::HeartbeatReply {
             sent_at_ms,
             interval_ms,
         }

@@ -72,7 +72,7 @@ pub(super) async fn report_failed_starts(engine: &Engine, outbox: &Outbox) {
         match rejections.recv().await {
             Ok(rejected) => {
                 outbox.wait_for_capacity().await;
-                outbox.send_frame(Frame::StartRefused(rejected));
+                outbox.send_frame(Frame::StartRejection(rejected));
             }
             // Missed start rejections are ignored, because the gateway retries the start after a
             // while and gets the rejection then.
@@ -137,7 +137,7 @@ fn version_load(pool: &VersionPool, outbox: &Outbox) -> (RequestCounter, pb::Ver
         busy: counts.busy,
         received: free.received,
         is_cpu_bound: pool.is_cpu_bound(),
-        begun: pool.started_count(),
+        started_count: pool.started_count(),
         charge_mib: if pool.memory.is_measured() {
             pool.charge_mib()
         } else {

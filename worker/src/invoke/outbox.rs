@@ -310,12 +310,12 @@ impl Outbox {
     }
 
     /// Sends a rejection, if the gateway still expects a response.
-    pub(crate) fn reject(&self, id: u64, reason: pb::refused::Reason, free: IdleReport) {
+    pub(crate) fn reject(&self, id: u64, reason: pb::invoke_rejection::Reason, free: IdleReport) {
         let mut state = self.state();
         if state.closed || state.remove_expected(id).is_none() {
             return;
         }
-        let rejected = pb::Refused {
+        let rejected = pb::InvokeRejection {
             id,
             reason: reason.into(),
             idle: free.idle,
@@ -325,7 +325,7 @@ impl Outbox {
         // After a rejection the gateway may treat the pool as full until it gets a new report.
         // Reset the known state, so that the next report is not skipped as unchanged.
         state.known = GatewayView::default();
-        state.small.push_back(frame(Frame::Refused(rejected)));
+        state.small.push_back(frame(Frame::Rejection(rejected)));
         drop(state);
         self.reader.wake();
     }
@@ -371,7 +371,7 @@ impl Outbox {
             let reported = ReportedState {
                 counts,
                 received: version.received,
-                started: version.begun,
+                started: version.started_count,
                 charge_mib: version.charge_mib,
                 is_cpu_bound: version.is_cpu_bound,
             };
@@ -545,7 +545,7 @@ mod tests {
     //! caller waits for.
 
     use futures::{FutureExt as _, StreamExt as _};
-    use pb::refused::Reason;
+    use pb::invoke_rejection::Reason;
 
     use super::*;
     use crate::invoke::parts::PartSender;
@@ -565,11 +565,11 @@ mod tests {
             frames.push(match frame.frame.unwrap() {
                 Frame::Response(r) => (r.id, r.payload.len(), r.last),
                 Frame::Chunk(c) => (c.id, c.payload.len(), c.last),
-                Frame::Refused(r) => (r.id, 0, true),
+                Frame::Rejection(r) => (r.id, 0, true),
                 Frame::Taken(t) => (t.ids[0], t.ids.len(), false),
                 Frame::Part(p) => (p.id, p.payload.len(), false),
                 Frame::Load(_)
-                | Frame::StartRefused(_)
+                | Frame::StartRejection(_)
                 | Frame::Heartbeat(_)
                 | Frame::Closing(_) => (0, 0, true),
             });

@@ -12,7 +12,7 @@ use hearth_node::development::{
 };
 use hearth_node::own_ports::PortMarker;
 use hearth_proto::internal::v1::StartSandboxes;
-use hearth_proto::internal::v1::start_refused::Reason;
+use hearth_proto::internal::v1::start_rejection::Reason;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use hearth_core::ids::MonotonicMs;
-use hearth_proto::internal::v1::refused::Reason;
+use hearth_proto::internal::v1::invoke_rejection::Reason;
 use hearth_proto::internal::v1::run_report::Failure;
 use tracing::debug;
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hearth_core::ids::VersionKey;
 use hearth_core::planted::{self, PlantedBug};
 use hearth_core::tenant::TenantId;
-use hearth_proto::internal::v1::refused::Reason;
+use hearth_proto::internal::v1::invoke_rejection::Reason;
 use tracing::Span;
 
 use crate::invoke::outbox::{InvocationOutcome, Outbox, RequestCounter};

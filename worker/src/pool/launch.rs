@@ -18,7 +18,7 @@ use hearth_core::limits::SANDBOX_PIDS;
 use hearth_core::vpc::VpcConfig;
 use hearth_node::telemetry::set_parent;
 use hearth_proto::internal::v1 as pb;
-use hearth_proto::internal::v1::start_refused::Reason;
+use hearth_proto::internal::v1::start_rejection::Reason;
 use tokio::task::JoinSet;
 use tracing::{Instrument, Span, debug, debug_span, info_span, warn};
 
@@ -92,7 +92,7 @@ pub(super) async fn launch(engine: Arc<Engine>, sandbox: Arc<Sandbox>, tracepare
             warn!(version = %sandbox.pool.key, reason = ?rejection.reason, detail = rejection.detail, "a sandbox could not be started");
             sandbox.on_start_failed();
             // An error means that no gateway is connected.
-            let _ = engine.starts.rejections.send(pb::StartRefused {
+            let _ = engine.starts.rejections.send(pb::StartRejection {
                 version: Some((&sandbox.pool.key).into()),
                 reason: rejection.reason.into(),
                 detail: rejection.detail,

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use hearth_proto::internal::v1::start_refused::Reason;
+use hearth_proto::internal::v1::start_rejection::Reason;
 use tracing::warn;
 
 use super::StartRejection;

@@ -46,7 +46,7 @@ pub(crate) use parts::{
     BackgroundTasks, ColdStartState, EngineSettings, SandboxSources, SharedPoolState, VersionPools,
     WorkerStatusFlags,
 };
-use pb::refused::Reason;
+use pb::invoke_rejection::Reason;
 use prepared_pool::PreparedPool;
 use sandbox::Sandbox;
 use tracing::{debug, warn};
@@ -97,7 +97,7 @@ pub(crate) struct AdmissionError {
 /// The reason why no sandbox is started.
 #[derive(Debug)]
 pub(crate) struct StartRejection {
-    pub(crate) reason: pb::start_refused::Reason,
+    pub(crate) reason: pb::start_rejection::Reason,
     pub(crate) detail: String,
 }
 
@@ -265,7 +265,7 @@ impl Engine {
         key: &VersionKey,
         request: &pb::StartSandboxes,
     ) -> Result<(), StartRejection> {
-        use pb::start_refused::Reason as No;
+        use pb::start_rejection::Reason as No;
         let reject = |reason, detail: String| StartRejection { reason, detail };
         if self.is_draining() {
             return Err(reject(No::Draining, String::new()));
@@ -808,7 +808,7 @@ mod tests {
         assert!(event.try_recv().is_err(), "the function does not get it");
         assert_eq!(sandbox.pool.free_count(), 1);
         let output = OutboxStream(outbox).next().await.unwrap();
-        let Some(Frame::Refused(rejected)) = output.frame else {
+        let Some(Frame::Rejection(rejected)) = output.frame else {
             panic!("it is refused");
         };
         assert_eq!(rejected.reason(), Reason::Fenced);

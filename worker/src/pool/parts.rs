@@ -78,7 +78,7 @@ pub(crate) struct SharedPoolState {
 pub(crate) struct ColdStartState {
     pub(crate) slots: StartSlots,
     /// Broadcasts failed sandbox starts to all connected gateways.
-    pub(crate) rejections: broadcast::Sender<pb::StartRefused>,
+    pub(crate) rejections: broadcast::Sender<pb::StartRejection>,
     pub(crate) next_id: AtomicU64,
 }
 

@@ -158,7 +158,7 @@ impl Engine {
     }
 
     /// Returns the state of the provisioned sandboxes for the leader.
-    pub(crate) fn provisioned_report(&self) -> Vec<pb::Kept> {
+    pub(crate) fn provisioned_report(&self) -> Vec<pb::ProvisionedSandboxes> {
         let kept = self
             .versions
             .kept
@@ -166,7 +166,7 @@ impl Engine {
             .unwrap_or_else(PoisonError::into_inner);
         kept.iter()
             .map(|(pool, version_pool)| {
-                version_pool.with_provisioning_state(|kept, keeping, _| pb::Kept {
+                version_pool.with_provisioning_state(|kept, keeping, _| pb::ProvisionedSandboxes {
                     pool: Some(pool.into()),
                     ready: kept.ready,
                     starting: kept.starting,

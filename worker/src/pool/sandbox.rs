@@ -22,7 +22,7 @@ pub(crate) use extensions::{ExtensionRegistration, PostRuntimePhase, SubscribeRe
 use freeze::FreezeTimer;
 use hearth_core::ids::MonotonicMs;
 use hearth_node::clock::SharedClock;
-use hearth_proto::internal::v1::refused::Reason;
+use hearth_proto::internal::v1::invoke_rejection::Reason;
 pub(super) use inner::{CurrentInvocation, SandboxInner};
 pub(crate) use response::{BodyPermit, PostedResult, RuntimeApiRejection};
 use snap_start::SnapStartPhase;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use hearth_core::function::FunctionConfig;
 use hearth_core::ids::VersionKey;
 use hearth_node::blocking;
-use hearth_proto::internal::v1::start_refused::Reason;
+use hearth_proto::internal::v1::start_rejection::Reason;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::oneshot;
 use tracing::{info, warn};

@@ -234,7 +234,7 @@ impl LeaderSearch {
             draining: self.engine.is_draining(),
             session: renewal.session,
             runtimes,
-            kept: self.engine.provisioned_report(),
+            provisioned: self.engine.provisioned_report(),
             capacity: Some(capacity::report(&self.engine)),
             charges: sent.charges.update(self.engine.measured_charges()),
         }))
@@ -339,7 +339,7 @@ impl LeaderSearch {
                 Some(Order::NotLeader(not)) => {
                     return SessionEnd::NotLeader(Some(not.leader_addr).filter(|a| !a.is_empty()));
                 }
-                Some(Order::Registered(response)) => {
+                Some(Order::RegisterReply(response)) => {
                     registered = true;
                     info!(
                         controller = addr,
@@ -390,7 +390,7 @@ impl LeaderSearch {
         }
     }
 
-    fn on_registered(&self, response: &pb::Registered) {
+    fn on_registered(&self, response: &pb::RegisterReply) {
         self.engine.set_restore_id(response.restore_id.clone());
         self.report_health(true);
         if response.lease_ms != 0 && response.lease_ms != self.facts.lease_ms {
@@ -430,7 +430,7 @@ impl LeaderSearch {
                 return self.engine.order_drain(order.draining);
             }
             // The caller handles these orders.
-            Order::NotLeader(_) | Order::Registered(_) => return,
+            Order::NotLeader(_) | Order::RegisterReply(_) => return,
         };
         if let Some(response) = answered
             && reports.try_send(report(response)).is_err()
@@ -452,7 +452,7 @@ impl LeaderSearch {
             session: grant.session,
         });
         is_accepted.then(|| {
-            Report::GrantTaken(pb::GrantTaken {
+            Report::GrantAck(pb::GrantAck {
                 pool: grant.pool.clone(),
                 sequence: grant.sequence,
             })
@@ -475,7 +475,7 @@ impl LeaderSearch {
 }
 
 fn shrink_response(response: &ShrinkResponse) -> Report {
-    Report::ShrinkAnswer(pb::ShrinkAnswer {
+    Report::ShrinkReply(pb::ShrinkReply {
         pool: Some((&response.pool).into()),
         permits: response.n,
         base_sequence: response.base.0,
@@ -522,7 +522,7 @@ mod tests {
     }
 
     fn registered() -> Order {
-        Order::Registered(pb::Registered {
+        Order::RegisterReply(pb::RegisterReply {
             lease_ms: 30_000,
             restore_id: String::new(),
         })
@@ -578,7 +578,7 @@ mod tests {
         let leader = async {
             let mut returned = Vec::new();
             while let Some(report) = received.recv().await {
-                if let Some(Report::ShrinkAnswer(response)) = report.report {
+                if let Some(Report::ShrinkReply(response)) = report.report {
                     returned.push((response.permits, response.base_sequence));
                 }
             }

@@ -98,7 +98,7 @@ impl PrepareTasks {
 
     async fn respond(&self, request: pb::Prepare, outcome: PrepareResult) {
         let (Ok((reason_code, reason)) | Err((reason_code, reason))) = outcome.clone();
-        let prepared = pb::Prepared {
+        let prepared = pb::PrepareReply {
             account: request.account,
             function: request.function,
             version: request.version,
@@ -109,7 +109,7 @@ impl PrepareTasks {
         };
         if self
             .reports
-            .send(report(Report::Prepared(prepared)))
+            .send(report(Report::PrepareReply(prepared)))
             .await
             .is_err()
         {
@@ -229,7 +229,7 @@ mod tests {
         preparing.begin(request(&archive));
         let response = tokio::time::timeout(Duration::from_secs(20), responses.recv()).await;
         let response = response.expect("an answer in time").unwrap().report;
-        let Some(Report::Prepared(prepared)) = response else {
+        let Some(Report::PrepareReply(prepared)) = response else {
             panic!("{response:?}");
         };
         assert!(prepared.ok && prepared.function == "f", "{prepared:?}");

@@ -117,7 +117,7 @@ async fn request_from_all(
     request: &pb::JoinRequest,
     me: &LocalNodeInfo<'_>,
     node_env: &NodeEnv,
-) -> anyhow::Result<pb::SignedReply> {
+) -> anyhow::Result<pb::CertificateReply> {
     let net = joining_net(&node_env.net, &token.pin, me.cluster, &node_env.clock)?;
     let started = node_env.clock.monotonic_ms();
     let mut last = "no controllers are named in the options".to_owned();

@@ -302,7 +302,11 @@ impl CertificateRenewer {
     /// Replaces the node's certificate with the one that a controller signed for `key`. The new
     /// certificate is validated first, so that one that other nodes would reject never replaces a
     /// working one.
-    fn install_certificate(&self, signed: &pb::SignedReply, key: KeyPem) -> anyhow::Result<()> {
+    fn install_certificate(
+        &self,
+        signed: &pb::CertificateReply,
+        key: KeyPem,
+    ) -> anyhow::Result<()> {
         let bundle = CaBundle::parse(Path::new("the cluster's bundle of CAs"), &signed.bundle)?;
         let credentials = Credentials::parse(bundle, &signed.chain, key)?;
         if credentials.name != self.name {
@@ -420,7 +424,7 @@ mod tests {
         let keeper = CertificateRenewer::new(&options, &me, &node_env).unwrap();
         let renew = |controllers_ms: u64| {
             let request = CertificateSigningRequest::new(&name).unwrap();
-            let signed = pb::SignedReply {
+            let signed = pb::CertificateReply {
                 chain: ca.sign(&request.der, &name, controllers_ms, DAY).unwrap(),
                 bundle: bundle.pem(),
             };

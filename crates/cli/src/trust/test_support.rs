@@ -24,11 +24,14 @@ struct FixedResponseService {
 
 #[tonic::async_trait]
 impl Trust for FixedResponseService {
-    async fn join(&self, _: Request<pb::JoinRequest>) -> Result<Response<pb::SignedReply>, Status> {
+    async fn join(
+        &self,
+        _: Request<pb::JoinRequest>,
+    ) -> Result<Response<pb::CertificateReply>, Status> {
         if !self.rejection.is_empty() {
             return Err(Status::permission_denied(&self.rejection));
         }
-        Ok(Response::new(pb::SignedReply {
+        Ok(Response::new(pb::CertificateReply {
             chain: String::new(),
             bundle: self.reply.bundle.clone(),
         }))
@@ -44,7 +47,7 @@ impl Trust for FixedResponseService {
     async fn renew(
         &self,
         _: Request<pb::RenewRequest>,
-    ) -> Result<Response<pb::SignedReply>, Status> {
+    ) -> Result<Response<pb::CertificateReply>, Status> {
         Err(Status::unimplemented("renew"))
     }
 

@@ -8,7 +8,7 @@
 //!     plan_* -> Commit [GrantChange] ------> apply(index, change) -> GrantOutcome
 //!        ^                                                              |
 //!        |                 on_committed(outcomes) <---------------------+
-//!        |  Renewal, ShrinkAnswer        |  RenewalReply, Grant, Shrink
+//!        |  Renewal, ShrinkReply         |  RenewalReply, Grant, Shrink
 //!        |                               v
 //!   WorkerSession (one a worker) + PoolGate (one a pool)  = WorkerPermits
 //! ```

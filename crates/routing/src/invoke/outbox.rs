@@ -232,7 +232,7 @@ mod tests {
             Frame::Chunk(c) => Some((c.id, c.payload.len(), c.last)),
             Frame::Hello(_) => Some((0, 0, true)),
             Frame::Cancel(c) => Some((c.id, 0, true)),
-            Frame::Start(_) | Frame::HeartbeatAnswer(_) | Frame::Credit(_) => None,
+            Frame::Start(_) | Frame::HeartbeatReply(_) | Frame::Credit(_) => None,
         }
     }
 

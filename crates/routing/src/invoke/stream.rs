@@ -155,9 +155,9 @@ fn on_frame(
         FromWorker::Response(response) => worker.on_response(response, now),
         FromWorker::Chunk(chunk) => worker.on_chunk(&chunk, now),
         FromWorker::Part(part) => worker.on_part(part),
-        FromWorker::Refused(rejected) => worker.on_rejected(&rejected, now),
+        FromWorker::Rejection(rejected) => worker.on_rejected(&rejected, now),
         FromWorker::Load(load) => on_load(invoker, worker, known, &load, now),
-        FromWorker::StartRefused(rejected) => on_start_rejected(invoker, worker, rejected, now),
+        FromWorker::StartRejection(rejected) => on_start_rejected(invoker, worker, rejected, now),
     }
 }
 
@@ -168,7 +168,7 @@ fn on_heartbeat(invoker: &Invoker, worker: &Worker, sent_at_ms: u64) {
     worker
         .response_tracker()
         .on_heartbeat(interval, invoker.now());
-    let response = Frame::HeartbeatAnswer(pb::HeartbeatAnswer {
+    let response = Frame::HeartbeatReply(pb::HeartbeatReply {
         sent_at_ms,
         interval_ms: interval.interval_ms,
     });
@@ -224,7 +224,7 @@ pub(super) fn on_load(
         };
         let counts = [version.starting, version.busy];
         let queue = invoker.queue(&key);
-        queue.on_sandboxes_started(worker, version.begun, now);
+        queue.on_sandboxes_started(worker, version.started_count, now);
         queue.on_measurements(worker, version.charge_mib, version.is_cpu_bound);
         queue.on_report(worker, free, counts, now);
         named.insert(key);
@@ -242,10 +242,10 @@ pub(super) fn on_load(
 fn on_start_rejected(
     invoker: &Arc<Invoker>,
     worker: &Arc<Worker>,
-    rejected: pb::StartRefused,
+    rejected: pb::StartRejection,
     now: MonotonicMs,
 ) {
-    use pb::start_refused::Reason;
+    use pb::start_rejection::Reason;
     let Ok(key) = required_version(rejected.version.as_ref()) else {
         return;
     };

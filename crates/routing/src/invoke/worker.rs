@@ -224,7 +224,7 @@ impl Worker {
     }
 
     /// Handles the rejection of an invocation that was not started.
-    pub(super) fn on_rejected(self: &Arc<Self>, rejected: &pb::Refused, now: MonotonicMs) {
+    pub(super) fn on_rejected(self: &Arc<Self>, rejected: &pb::InvokeRejection, now: MonotonicMs) {
         let failure = rejection_error(rejected.reason());
         let Some(pending) = self.take(rejected.id) else {
             return;
@@ -443,8 +443,8 @@ fn reply(head: pb::Response, payload: Bytes) -> WorkerReply {
     }
 }
 
-fn rejection_error(reason: pb::refused::Reason) -> AttemptFailure {
-    use pb::refused::Reason;
+fn rejection_error(reason: pb::invoke_rejection::Reason) -> AttemptFailure {
+    use pb::invoke_rejection::Reason;
     match reason {
         Reason::NoPermit => AttemptFailure::NoPermit,
         Reason::Draining => AttemptFailure::Draining,
@@ -528,9 +528,9 @@ mod tests {
             parts: None,
         };
         let sent = worker.send(to, pb::Invoke::default(), NOW).unwrap();
-        let rejected = pb::Refused {
+        let rejected = pb::InvokeRejection {
             id: sent.id,
-            reason: pb::refused::Reason::Fenced.into(),
+            reason: pb::invoke_rejection::Reason::Fenced.into(),
             idle: 1,
             received: 1,
         };

@@ -39,8 +39,8 @@ impl Catalog for SharedController {
 
     async fn interfaces(
         &self,
-        _request: Request<pb::InterfacesCall>,
-    ) -> Result<Response<pb::InterfacesAnswer>, Status> {
+        _request: Request<pb::InterfacesRequest>,
+    ) -> Result<Response<pb::InterfacesReply>, Status> {
         Err(Status::unimplemented("not scripted"))
     }
 

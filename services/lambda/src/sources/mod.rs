@@ -207,7 +207,7 @@ async fn request_assignment(
 ) -> Result<pb::EventSourcesReply, Status> {
     let request = pb::EventSourcesRequest {
         node_id: events.functions.invoker.node_id().0,
-        leaves,
+        is_leaving: leaves,
     };
     events
         .controllers

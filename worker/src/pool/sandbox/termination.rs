@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use hearth_core::ids::MonotonicMs;
-use hearth_proto::internal::v1::refused;
+use hearth_proto::internal::v1::invoke_rejection;
 
 use super::extensions::take_post;
 use super::{
@@ -79,7 +79,7 @@ impl Sandbox {
         {
             // The runtime is still working. It counts as busy until it requests its next event.
             life.requests.at_work = invocation.permit.take();
-            todo.refused = Some((invocation, refused::Reason::NoSandbox));
+            todo.refused = Some((invocation, invoke_rejection::Reason::NoSandbox));
         }
         if life.times.deadline_us.take_if(is_due).is_none() {
             drop(life);

@@ -114,8 +114,8 @@ impl CatalogApi for FakeController {
 
     async fn interfaces(
         &self,
-        _: Request<pb::InterfacesCall>,
-    ) -> Result<Response<pb::InterfacesAnswer>, Status> {
+        _: Request<pb::InterfacesRequest>,
+    ) -> Result<Response<pb::InterfacesReply>, Status> {
         Err(Status::unimplemented("not scripted"))
     }
 
@@ -293,11 +293,11 @@ async fn worker_and_leader(dir: &std::path::Path) -> (Worker, LeaderHandle, Vers
         order_sender,
         received: reports,
     };
-    let registered = pb::Registered {
+    let registered = pb::RegisterReply {
         lease_ms: 30_000,
         restore_id: String::new(),
     };
-    leader.send(Order::Registered(registered)).await;
+    leader.send(Order::RegisterReply(registered)).await;
     (worker, leader, key)
 }
 
@@ -310,7 +310,7 @@ fn session(report: Report) -> Option<u64> {
 
 fn shrink_response(report: Report) -> Option<(u32, u64)> {
     match report {
-        Report::ShrinkAnswer(response) => Some((response.permits, response.base_sequence)),
+        Report::ShrinkReply(response) => Some((response.permits, response.base_sequence)),
         _ => None,
     }
 }
@@ -334,7 +334,7 @@ async fn a_worker_finds_the_leader_and_returns_its_permits_at_the_end() {
     };
     leader.send(Order::Grant(grant)).await;
     let taken = |r| {
-        if let Report::GrantTaken(t) = r {
+        if let Report::GrantAck(t) = r {
             Some(t.sequence)
         } else {
             None
@@ -358,7 +358,7 @@ async fn a_worker_finds_the_leader_and_returns_its_permits_at_the_end() {
     let returned = loop {
         match leader.next_report(Some).await {
             Report::Heartbeat(beat) => is_draining = beat.draining,
-            Report::ShrinkAnswer(response) => break (response.permits, response.base_sequence),
+            Report::ShrinkReply(response) => break (response.permits, response.base_sequence),
             _ => {}
         }
     };
@@ -404,7 +404,7 @@ async fn code_is_prepared_when_the_leader_asks() {
     };
     leader.send(Order::Prepare(prepare)).await;
     let prepared = |r| {
-        if let Report::Prepared(p) = r {
+        if let Report::PrepareReply(p) = r {
             Some(p)
         } else {
             None

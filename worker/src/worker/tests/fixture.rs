@@ -324,7 +324,7 @@ impl Fixture {
             if let FromWorker::Heartbeat(heartbeat) = self.next_frame().await {
                 let sent_at_ms = heartbeat.sent_at_ms;
                 return self
-                    .send(ToWorker::HeartbeatAnswer(pb::HeartbeatAnswer {
+                    .send(ToWorker::HeartbeatReply(pb::HeartbeatReply {
                         sent_at_ms,
                         interval_ms: 0,
                     }))
@@ -336,10 +336,10 @@ impl Fixture {
     /// Returns the next complete response, or a rejection.
     pub(super) async fn next_response(
         &mut self,
-    ) -> Result<(pb::Response, Vec<u8>), pb::refused::Reason> {
+    ) -> Result<(pb::Response, Vec<u8>), pb::invoke_rejection::Reason> {
         loop {
             match self.next_frame().await {
-                FromWorker::Refused(rejected) => return Err(rejected.reason()),
+                FromWorker::Rejection(rejected) => return Err(rejected.reason()),
                 FromWorker::Response(response) if response.last => {
                     let payload = response.payload.to_vec();
                     return Ok((response, payload));
@@ -357,7 +357,7 @@ impl Fixture {
                     self.parts.insert(chunk.id, (response, payload));
                 }
                 FromWorker::Load(_)
-                | FromWorker::StartRefused(_)
+                | FromWorker::StartRejection(_)
                 | FromWorker::Taken(_)
                 | FromWorker::Part(_)
                 | FromWorker::Heartbeat(_)
@@ -379,7 +379,7 @@ impl Fixture {
         match self.next_response().await {
             Ok((response, payload)) => (response, String::from_utf8(payload).unwrap()),
             Err(reason) => {
-                assert_eq!(reason, pb::refused::Reason::NoSandbox);
+                assert_eq!(reason, pb::invoke_rejection::Reason::NoSandbox);
                 self.call(id, event).await
             }
         }

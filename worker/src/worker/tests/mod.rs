@@ -26,7 +26,7 @@ async fn cold_then_warm_with_log_tail_and_lines_as_on_aws() {
     f.invoke(1, b"{}").await;
     assert_eq!(
         f.next_response().await.unwrap_err(),
-        pb::refused::Reason::NoSandbox
+        pb::invoke_rejection::Reason::NoSandbox
     );
     f.start(1).await;
     f.idle(1).await;
@@ -146,7 +146,7 @@ async fn an_init_error_is_reported_after_the_init_has_run_again() {
         f.invoke(2, b"{}").await;
         assert_eq!(
             f.next_response().await.unwrap_err(),
-            pb::refused::Reason::NoSandbox
+            pb::invoke_rejection::Reason::NoSandbox
         );
         f.worker.shutdown().await;
     }
@@ -179,7 +179,7 @@ async fn an_init_that_takes_too_long_is_run_again_within_the_invocation() {
     f.invoke(9, b"early").await;
     assert_eq!(
         f.next_response().await.unwrap_err(),
-        pb::refused::Reason::NoSandbox
+        pb::invoke_rejection::Reason::NoSandbox
     );
     f.idle(1).await;
     f.invoke(1, b"left").await;
@@ -224,7 +224,7 @@ async fn permits_and_memory_bound_what_runs() {
     f.invoke(2, b"{}").await;
     assert_eq!(
         f.next_response().await.unwrap_err(),
-        pb::refused::Reason::NoPermit
+        pb::invoke_rejection::Reason::NoPermit
     );
     f.send(ToWorker::Cancel(pb::Cancel { id: 1 })).await;
     // The cancelled invocation keeps running until its timeout, and then releases its permit.
@@ -313,14 +313,14 @@ async fn a_start_whose_image_does_not_come_gives_its_memory_back() {
     f.start(1).await;
     let rejected = async {
         loop {
-            if let FromWorker::StartRefused(rejected) = f.next_frame().await {
+            if let FromWorker::StartRejection(rejected) = f.next_frame().await {
                 return rejected.reason();
             }
         }
     };
     let rejected = tokio::time::timeout(Duration::from_secs(20), rejected).await;
     let reason = rejected.expect("a refusal in time");
-    assert_eq!(reason, pb::start_refused::Reason::NotRunnable);
+    assert_eq!(reason, pb::start_rejection::Reason::NotRunnable);
     f.key = archive;
     f.start(1).await;
     f.idle(1).await;
@@ -336,7 +336,7 @@ async fn an_unknown_generation_and_a_draining_worker_are_reported() {
     f.invoke(1, b"{}").await;
     assert_eq!(
         f.next_response().await.unwrap_err(),
-        pb::refused::Reason::UnknownVersion
+        pb::invoke_rejection::Reason::UnknownVersion
     );
     f.worker
         .engine
@@ -346,7 +346,7 @@ async fn an_unknown_generation_and_a_draining_worker_are_reported() {
     f.invoke(2, b"{}").await;
     assert_eq!(
         f.next_response().await.unwrap_err(),
-        pb::refused::Reason::Draining
+        pb::invoke_rejection::Reason::Draining
     );
     f.worker.shutdown().await;
     let mut last = None;
@@ -386,7 +386,7 @@ async fn a_network_link_starts_no_invocation_without_a_lease() {
     f.invoke(1, b"{}").await;
     assert_eq!(
         f.next_response().await.unwrap_err(),
-        pb::refused::Reason::Late
+        pb::invoke_rejection::Reason::Late
     );
     let mut tries = 0..20;
     let payload = loop {
@@ -395,7 +395,7 @@ async fn a_network_link_starts_no_invocation_without_a_lease() {
         match f.next_response().await {
             Ok((_, payload)) => break payload,
             // On a busy host the lease may expire before the invocation is read.
-            Err(reason) => assert_eq!(reason, pb::refused::Reason::Late),
+            Err(reason) => assert_eq!(reason, pb::invoke_rejection::Reason::Late),
         }
         assert!(tries.next().is_some(), "an answer gives no lease");
     };
@@ -408,7 +408,7 @@ async fn a_network_link_starts_no_invocation_without_a_lease() {
     f.invoke(3, b"{}").await;
     assert_eq!(
         f.next_response().await.unwrap_err(),
-        pb::refused::Reason::Late
+        pb::invoke_rejection::Reason::Late
     );
     f.worker.shutdown().await;
 }
@@ -485,7 +485,7 @@ async fn a_function_at_work_after_a_streamed_response_is_busy() {
     f.invoke(2, b"{}").await;
     assert_eq!(
         f.next_response().await.unwrap_err(),
-        pb::refused::Reason::NoPermit
+        pb::invoke_rejection::Reason::NoPermit
     );
     let mut changes = f.worker.engine.shared.changes.reader();
     done.notify_one();

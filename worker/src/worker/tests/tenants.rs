@@ -6,7 +6,7 @@ use std::sync::Arc;
 use hearth_core::ids::VersionKey;
 use hearth_core::tenant::TENANCY_CONFIG;
 use hearth_proto::internal::v1 as pb;
-use pb::refused::Reason;
+use pb::invoke_rejection::Reason;
 use pb::worker_frame::Frame as FromWorker;
 
 use super::fixture::Fixture;
@@ -55,9 +55,13 @@ async fn started(f: &mut Fixture, key: &VersionKey) {
                     return;
                 }
             }
-            FromWorker::StartRefused(rejected) => {
+            FromWorker::StartRejection(rejected) => {
                 let reason = rejected.reason();
-                assert_eq!(reason, pb::start_refused::Reason::NoMemory, "{rejected:?}");
+                assert_eq!(
+                    reason,
+                    pb::start_rejection::Reason::NoMemory,
+                    "{rejected:?}"
+                );
                 f.start(1).await;
             }
             _ => {}
@@ -110,11 +114,11 @@ async fn a_sandbox_has_a_tenant_exactly_if_its_function_isolates() {
         f.key = key;
         f.start(1).await;
         let rejected = loop {
-            if let FromWorker::StartRefused(rejected) = f.next_frame().await {
+            if let FromWorker::StartRejection(rejected) = f.next_frame().await {
                 break rejected.reason();
             }
         };
-        assert_eq!(rejected, pb::start_refused::Reason::UnknownVersion);
+        assert_eq!(rejected, pb::start_rejection::Reason::UnknownVersion);
         f.worker.shutdown().await;
     }
 }

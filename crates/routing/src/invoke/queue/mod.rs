@@ -146,8 +146,8 @@ pub(crate) struct PermitRequest {
     pub(crate) wanted: u32,
     /// The memory of one sandbox.
     pub(crate) memory_mib: u32,
-    pub(crate) refused_by: Vec<NodeId>,
-    /// The subset of `refused_by` that is lagging or otherwise unusable for this version.
+    pub(crate) rejected_by: Vec<NodeId>,
+    /// The subset of `rejected_by` that is lagging or otherwise unusable for this version.
     pub(crate) ejected: Vec<NodeId>,
     /// The workers on which the permits are wanted, best first.
     pub(crate) preferred: Vec<NodeId>,

@@ -292,7 +292,7 @@ impl State {
             place: self.terms.place.clone(),
             wanted,
             memory_mib: self.terms.memory_mib,
-            refused_by: ids(&rejected),
+            rejected_by: ids(&rejected),
             ejected: ids(&ejected),
             preferred,
             only_preferred,
@@ -308,7 +308,7 @@ impl PermitRequest {
             .iter()
             .filter(|worker| worker.tables.is_useless(now));
         let useless: Vec<NodeId> = useless.map(|worker| worker.id).collect();
-        for named in [&mut self.refused_by, &mut self.ejected] {
+        for named in [&mut self.rejected_by, &mut self.ejected] {
             named.extend(&useless);
             named.sort_unstable();
             named.dedup();

@@ -147,7 +147,7 @@ fn permits_are_asked_for_when_none_is_left() {
     let plan = queue.plan(from_ref(&a), from_ref(&a), NOW).unwrap();
     assert!(plan.starts.is_empty());
     let need = plan.need.unwrap();
-    assert_eq!((need.wanted, need.refused_by), (1, Vec::new()));
+    assert_eq!((need.wanted, need.rejected_by), (1, Vec::new()));
     queue.throttle(from_ref(&a), "Reason", NOW);
     assert_eq!(
         bound(&mut waiting.1),
@@ -344,7 +344,7 @@ fn tables_that_lag_do_not_throttle_and_the_workers_word_does() {
         .unwrap()
         .need
         .unwrap();
-    assert_eq!(need.refused_by, [NodeId(1)]);
+    assert_eq!(need.rejected_by, [NodeId(1)]);
 }
 
 /// A report that omits in-flight invokes must not cause a sandbox to be reserved twice.

@@ -94,7 +94,7 @@ fn a_permit_moves_away_from_where_the_version_cannot_run() {
     let foreign = StartRejection::NotRunnable("for another machine".into());
     queue.on_start_rejected(&a, foreign, NOW);
     let need = plan(NOW).need.unwrap();
-    assert_eq!((need.ejected, need.refused_by), (vec![a.id], vec![a.id]));
+    assert_eq!((need.ejected, need.rejected_by), (vec![a.id], vec![a.id]));
     let later = plan(NOW.plus(NOT_RUNNABLE_PAUSE_MS));
     assert_eq!(later.starts[0].0.id, a.id, "it may have that by then");
 }
@@ -253,7 +253,7 @@ fn workers_of_no_use_are_named_though_the_queue_does_not_look_at_them() {
         let plan = queue.plan(&workers, &workers[..24], NOW).unwrap();
         let mut need = plan.need.unwrap();
         need.add_unusable_workers(&workers, now);
-        assert_eq!(need.refused_by, need.ejected);
+        assert_eq!(need.rejected_by, need.ejected);
         need.ejected
     };
     assert_eq!(named(NOW), [NodeId(51)]);
