@@ -62,16 +62,20 @@ def field(number, value):
     return varint(number << 3 | 2) + varint(len(value)) + value
 
 
+def connect(node, pem):
+    context = ssl.create_default_context()
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.load_cert_chain(pem)
+    context.set_alpn_protocols(["h2"])
+    host, port = node["addr"].rsplit(":", 1)
+    return context.wrap_socket(socket.create_connection((host, int(port)), timeout=30))
+
+
 class Call:
     """One gRPC call on its own connection. gRPC's library would need a host name in the server's certificate."""
 
     def __init__(self, node, pem, rpc, message=b"", stays_open=False):
-        context = ssl.create_default_context()
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        context.load_cert_chain(pem)
-        context.set_alpn_protocols(["h2"])
-        host, port = node["addr"].rsplit(":", 1)
-        self.socket = context.wrap_socket(socket.create_connection((host, int(port)), timeout=30))
+        self.socket, host = connect(node, pem), node["addr"].rsplit(":", 1)[0]
         self.h2 = h2.connection.H2Connection(h2.config.H2Configuration(header_encoding="utf-8"))
         self.h2.initiate_connection()
         target = {":method": "POST", ":scheme": "https", ":authority": host, ":path": f"/hearth.internal.v1.{rpc}"}
@@ -186,6 +190,20 @@ def test_an_unassigned_worker_gets_nothing_from_any_rpc(site):
     spec = {"account": "000000000000", "id": "eni-1", "subnets": ["s"], "groups": [], "in_use": 0, "devices": []}
     request = field(1, 102) + field(2, json.dumps({"open": spec, "close": []}))
     assert "runs no function" in call(controller(site), pem, "Catalog/Interfaces", request).message
+
+
+def test_only_a_gateway_gets_a_link_for_invocations(site, tmp_path):
+    preface = b"HEARTH-INVOCATIONS/1\r\n\r\n"
+
+    def handshake(pem):
+        with connect(site.nodes("worker")[0], pem) as link, contextlib.suppress(ConnectionError, ssl.SSLError):
+            link.sendall(preface + b"\0")
+            return link.recv(len(preface))
+        return b""
+
+    issue(site, tmp_path, "--role", "gateway", "--id", "250")
+    assert handshake(tmp_path / "node.pem") == preface
+    assert handshake(certificate(site, 102)) == b""
 
 
 def test_a_worker_cannot_claim_labels_or_another_id(site):
