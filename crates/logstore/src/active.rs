@@ -1,25 +1,18 @@
 //! Active segments: the segments that events are still appended to. Each log group has at most one.
-//! Their files are open only during a write, because most writes go to the journal.
+//! Their files are open only during a write, so that many groups need no more descriptors than one.
 
-use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use hearth_core::logs::StreamName;
 
 use crate::event::GroupKey;
 use crate::files;
-use crate::journal::Journal;
-use crate::record::{HEADER_BYTES, Header, Record, SegmentId, event_bytes, stream_bytes};
+use crate::record::{HEADER_BYTES, Header, Record, event_bytes, stream_bytes};
 use crate::store::SharedStoreState;
 use crate::table::{StreamRow, StreamTable};
-
-/// The maximum bytes of a segment that are only in the journal and in memory. More are worth a write
-/// to the segment's own file, and a flood must not fill the journal.
-const BUFFER_BYTES: u64 = 64 * 1024;
 
 /// An event with its ingestion number.
 #[derive(Clone, Debug)]
@@ -38,8 +31,6 @@ pub(crate) struct ActiveSegment {
     pub(crate) seq: u64,
     pub(crate) header: Header,
     path: PathBuf,
-    /// The offset at which the records in the file end.
-    file_end: u64,
     /// The offset at which the written records end.
     end: u64,
     /// The summary of each log stream in the segment, including events that are not flushed yet.
@@ -49,8 +40,6 @@ pub(crate) struct ActiveSegment {
     rows: Vec<(StreamName, StreamRow)>,
     /// Whether the segment waits for a sync of its file.
     pub(crate) is_dirty: bool,
-    /// Whether some records are durable only through the journal.
-    pub(crate) needs_journal: bool,
 }
 
 impl ActiveSegment {
@@ -68,13 +57,11 @@ impl ActiveSegment {
             seq,
             header,
             path,
-            file_end: HEADER_BYTES,
             end: HEADER_BYTES,
             table: StreamTable::default(),
             pending: BytesMut::new(),
             rows: Vec::new(),
             is_dirty: true,
-            needs_journal: false,
         })
     }
 
@@ -137,64 +124,32 @@ impl ActiveSegment {
         }
     }
 
-    /// Writes the pending events to the journal, or else to the file, and updates the index. After a
-    /// failure the pending events are dropped, and the next write overwrites any part of them.
-    pub(crate) fn flush(
-        &mut self,
-        key: &GroupKey,
-        shared: &SharedStoreState,
-        journal: &mut Journal,
-    ) -> io::Result<()> {
-        let (seq, salt, end) = (self.seq, self.header.salt, self.put_end());
+    /// Writes the pending events to the file, and updates the index. After a failure the pending
+    /// events are dropped, and the next write overwrites any part of them.
+    pub(crate) fn flush(&mut self, key: &GroupKey, shared: &SharedStoreState) -> io::Result<()> {
+        let (seq, end) = (self.seq, self.put_end());
         let pending = std::mem::take(&mut self.pending);
         let rows = std::mem::take(&mut self.rows);
-        let is_journaled = end - self.file_end <= BUFFER_BYTES
-            && journal.append(SegmentId { seq, salt }, self.end, &pending);
-        if is_journaled {
-            self.needs_journal = true;
-        } else if let Err(error) = self.write_file(key, shared, &pending) {
+        let file = files::reopen(&self.path);
+        if let Err(error) = file.and_then(|file| file.write_all_at(&pending, self.end)) {
             let known = shared.index().segment(key, seq).map(|s| s.table.clone());
             self.table = known.unwrap_or_default();
             return Err(error);
         }
-        self.end = end;
-        let journaled = is_journaled.then_some(&pending[..]);
-        shared
-            .index()
-            .grow(key, seq, end, &rows, self.table.ids(), journaled);
+        (self.end, self.is_dirty) = (end, true);
+        shared.index().grow(key, seq, end, &rows, self.table.ids());
         Ok(())
     }
 
-    /// Writes the records that the index buffers to the file, and `more` after them.
-    fn write_file(
-        &mut self,
-        key: &GroupKey,
-        shared: &SharedStoreState,
-        more: &[u8],
-    ) -> io::Result<File> {
-        let buffer = (shared.index().segment(key, self.seq)).map(|s| Arc::clone(&s.buffer));
-        let file = files::reopen(&self.path)?;
-        file.write_all_at(&buffer.unwrap_or_default(), self.file_end)?;
-        file.write_all_at(more, self.end)?;
-        (self.file_end, self.is_dirty) = (self.end + more.len() as u64, true);
-        Ok(file)
-    }
-
-    /// Makes all flushed records durable in the file.
-    pub(crate) fn sync(&mut self, key: &GroupKey, shared: &SharedStoreState) -> io::Result<()> {
-        let file = self.write_file(key, shared, &[])?;
-        shared.index().grow(key, self.seq, self.end, &[], &[], None);
-        file.sync_data()?;
-        (self.is_dirty, self.needs_journal) = (false, false);
+    /// Makes all flushed records durable.
+    pub(crate) fn sync(&mut self) -> io::Result<()> {
+        files::reopen(&self.path)?.sync_data()?;
+        self.is_dirty = false;
         Ok(())
     }
 
     /// Writes the footer. Nothing is appended afterwards.
-    pub(crate) fn seal(mut self, key: &GroupKey, shared: &SharedStoreState) -> io::Result<()> {
-        // Recovery trusts a footer, and does not consult the journal then.
-        if self.needs_journal {
-            self.sync(key, shared)?;
-        }
+    pub(crate) fn seal(self) -> io::Result<()> {
         let file = files::reopen(&self.path)?;
         files::seal(&file, &self.path, self.header.salt, self.end, &self.table)
     }

@@ -49,11 +49,6 @@ pub(crate) fn seal(
     file.write_all_at(&out, end)?;
     file.set_len(end + out.len() as u64)?;
     file.sync_all()?;
-    sync_folder_of(path)
-}
-
-/// Makes a file's directory entry durable.
-pub(crate) fn sync_folder_of(path: &Path) -> io::Result<()> {
     path.parent()
         .map_or(Ok(()), |folder| File::open(folder)?.sync_all())
 }

@@ -1,9 +1,8 @@
 //! The in-memory index of the data on disk: the segments of each group, and the streams of each
-//! segment. It has only those events that are in the journal and not yet in their segment's file.
+//! segment. The events themselves are only on disk.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::sync::Arc;
 
 use hearth_core::ids::AccountId;
 use hearth_core::logs::{GroupName, RetentionDays, StreamName};
@@ -21,8 +20,6 @@ use crate::table::{StreamRow, StreamTable};
 pub(crate) struct Segment {
     /// The offset at which the written records end.
     pub(crate) end: u64,
-    /// The last bytes before `end`, which the segment's file does not have yet.
-    pub(crate) buffer: Arc<Vec<u8>>,
     pub(crate) header: Header,
     /// Whether events may still be appended.
     pub(crate) is_active: bool,
@@ -39,7 +36,6 @@ impl Segment {
     pub(crate) fn new(header: Header, end: u64, table: StreamTable) -> Self {
         Self {
             end,
-            buffer: Arc::default(),
             header,
             is_active: false,
             table,
@@ -160,7 +156,6 @@ impl StoreIndex {
 
     /// Records a write to a segment: the new end of its records, and the changes of its streams.
     /// `ids` has the segment's hashes from the first one, and the new ones are added.
-    /// `journaled` has the new bytes if they went to the journal. Otherwise the file has all bytes.
     pub(crate) fn grow(
         &mut self,
         key: &GroupKey,
@@ -168,17 +163,12 @@ impl StoreIndex {
         end: u64,
         rows: &[(StreamName, StreamRow)],
         ids: &[u32],
-        journaled: Option<&[u8]>,
     ) {
         let found = self.groups.get_mut(key).and_then(|s| s.get_mut(&seq));
         let Some(segment) = found else { return };
         let before = (segment.file_bytes(), segment.table.memory_bytes());
         segment.mark();
         segment.end = end;
-        match journaled {
-            Some(bytes) => Arc::make_mut(&mut segment.buffer).extend_from_slice(bytes),
-            None => segment.buffer = Arc::default(),
-        }
         for (stream, row) in rows {
             segment.table.add(stream, row);
         }
@@ -194,10 +184,6 @@ impl StoreIndex {
         if let Some(segment) = self.groups.get_mut(key).and_then(|s| s.get_mut(&seq)) {
             segment.is_active = false;
             segment.recent_marks = VecDeque::new();
-            // Bytes remain only if the file cannot be written. They must not accumulate in memory.
-            let lost = std::mem::take(&mut segment.buffer).len() as u64;
-            segment.end -= lost;
-            self.bytes -= lost;
         }
     }
 

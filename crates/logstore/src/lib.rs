@@ -9,8 +9,7 @@
 //!   the stream reports the number of missing events. So a flood of output loses only the flooding
 //!   function's own output, and never slows an invocation.
 //! - **A power cut loses the last second**, or the time that the disk needs for its syncs. Events
-//!   are written as they arrive: those of all quiet groups to one journal, and large amounts to
-//!   their group's segment. Each changed file is synced once a second
+//!   are written to their group's segment as they arrive. Each changed file is synced once a second
 //!   ([`StoreOptions::sync_interval_ms`]). If only the process exits, the events in the queue are
 //!   lost.
 //! - **Old events make room for new ones.** A segment is closed when it is large or old. Only whole
@@ -53,7 +52,6 @@ mod event;
 mod files;
 mod id_filter;
 mod index;
-mod journal;
 mod new_events;
 mod options;
 pub mod page;

@@ -91,12 +91,6 @@ impl StoreOptions {
         self.max_bytes.min(share)
     }
 
-    /// Returns the part of `max_bytes` that is for the journal. It also bounds the records that
-    /// segments buffer in memory.
-    pub(crate) fn journal_bytes(&self) -> u64 {
-        (self.max_bytes / 64).min(16 << 20)
-    }
-
     /// Returns the maximum size of a segment's stream table. A segment that reaches it is closed
     /// even if it has few events, so that a full index consists of several segments and can be
     /// shrunk by deleting some of them.

@@ -307,7 +307,7 @@ fn select(
                 }
             }
             // The footer is after the last event.
-            Record::Footer(_) | Record::Append { .. } => break,
+            Record::Footer(_) => break,
         }
     }
     Ok((selection, scanner.is_at_end()))

@@ -6,7 +6,6 @@
 //! record  = length:u32 crc:u32 body                             length of body; crc of salt, body
 //! body    = 1 timestamp_ms:u64 ingested:u64 stream:u32 message  an event
 //!         | 2 stream:u32 name                                   before a stream's first event here
-//!         | 4 segment:u64 salt:u64 offset:u64 bytes             only in the journal
 //! footer  = record with the body 3 table                        if closed; table: see `table.rs`
 //! trailer = footer's offset:u64 "HLOGEND1"
 //! ```
@@ -38,8 +37,6 @@ pub(crate) const FRAME_BYTES: u64 = FRAME_LENGTH as u64;
 const EVENT_BYTES: u64 = 21;
 /// The length of a stream record's body, excluding the stream name.
 const STREAM_BYTES: u64 = 5;
-/// The length of a journal record's body, excluding the segment's bytes.
-const APPEND_BYTES: u64 = 25;
 /// The maximum length of a record's body. It has room for an event with the longest message, and
 /// for more than twice the largest stream table.
 const BODY_MAX_BYTES: u64 = 4 << 20;
@@ -48,14 +45,6 @@ const _: () = assert!(MESSAGE_MAX_BYTES as u64 + EVENT_BYTES < BODY_MAX_BYTES);
 const EVENT: u8 = 1;
 const STREAM: u8 = 2;
 const FOOTER: u8 = 3;
-const APPEND: u8 = 4;
-
-/// The identity of a segment. Its number alone may be used again after a deletion and a restart.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SegmentId {
-    pub(crate) seq: u64,
-    pub(crate) salt: u64,
-}
 
 /// The header of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,12 +101,6 @@ pub(crate) enum Record<'a> {
         name: &'a str,
     },
     Footer(&'a [u8]),
-    /// Bytes that belong at an offset of a segment's file.
-    Append {
-        segment: SegmentId,
-        offset: u64,
-        bytes: &'a [u8],
-    },
 }
 
 impl<'a> Record<'a> {
@@ -136,14 +119,6 @@ impl<'a> Record<'a> {
                 name: str::from_utf8(bytes).ok()?,
             }),
             FOOTER => Some(Self::Footer(bytes)),
-            APPEND => Some(Self::Append {
-                segment: SegmentId {
-                    seq: take(bytes, 8)?,
-                    salt: take(bytes, 8)?,
-                },
-                offset: take(bytes, 8)?,
-                bytes,
-            }),
             _ => None,
         }
     }
@@ -170,17 +145,6 @@ impl<'a> Record<'a> {
             Self::Footer(table) => {
                 out.put_u8(FOOTER);
                 out.put_slice(table);
-            }
-            Self::Append {
-                segment,
-                offset,
-                bytes,
-            } => {
-                out.put_u8(APPEND);
-                out.put_u64(segment.seq);
-                out.put_u64(segment.salt);
-                out.put_u64(offset);
-                out.put_slice(bytes);
             }
         }
     }
@@ -213,11 +177,6 @@ pub(crate) fn event_bytes(message: usize) -> u64 {
 /// Returns the length of a stream's record.
 pub(crate) fn stream_bytes(name: &str) -> u64 {
     FRAME_BYTES + STREAM_BYTES + name.len() as u64
-}
-
-/// Returns the length of a journal's record.
-pub(crate) fn append_bytes(bytes: usize) -> u64 {
-    FRAME_BYTES + APPEND_BYTES + bytes as u64
 }
 
 /// Appends the trailer with the offset of the footer.

@@ -1,6 +1,5 @@
 //! The recovery of a store when it is opened. For a closed segment only the footer is read. An open
-//! segment gets its records from the journal. It is then read in full, truncated after its last
-//! complete record, and closed.
+//! segment is read in full, truncated after its last complete record, and closed.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader};
@@ -15,9 +14,8 @@ use crate::event::GroupKey;
 use crate::files;
 use crate::id_filter::{has_id_filter, id_hashes};
 use crate::index::{Segment, StoreIndex};
-use crate::journal::{self, JournalWrites};
 use crate::path::{CONTINUED, name_of, seq_of};
-use crate::record::{HEADER_BYTES, Header, Record, Scanner, SegmentId};
+use crate::record::{HEADER_BYTES, Header, Record, Scanner};
 use crate::table::{StreamRow, StreamTable};
 
 /// The maximum folder depth that recovery searches. Deeper folders cannot belong to the store,
@@ -30,7 +28,6 @@ pub(crate) struct RecoveredStore {
     pub(crate) index: StoreIndex,
     /// The largest segment number found, including those of segments that could not be read.
     pub(crate) last_seq: u64,
-    journal: JournalWrites,
 }
 
 fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
@@ -63,9 +60,6 @@ fn entries(folder: &Path) -> Result<Vec<(String, PathBuf, bool)>, StoreError> {
 pub(crate) fn recover(root: &Path) -> Result<RecoveredStore, StoreError> {
     files::create_folder(root).map_err(failed("make", root))?;
     let mut found = RecoveredStore::default();
-    if let Err(error) = found.journal.load(root) {
-        warn!(%error, "the journal of the log store cannot be read; its events are lost");
-    }
     for (name, path, is_folder) in entries(root)? {
         match name.parse::<AccountId>() {
             Ok(account) if is_folder => {
@@ -74,12 +68,8 @@ pub(crate) fn recover(root: &Path) -> Result<RecoveredStore, StoreError> {
                     read_group(&GroupKey { account, group }, &folder, &mut found)?;
                 }
             }
-            _ if name == journal::FILE => {}
             _ => warn!(path = %path.display(), "an unknown file in the log store is ignored"),
         }
-    }
-    if let Err(error) = journal::delete(root) {
-        warn!(%error, "the journal of the log store cannot be deleted");
     }
     Ok(found)
 }
@@ -112,7 +102,7 @@ fn read_group(key: &GroupKey, folder: &Path, found: &mut RecoveredStore) -> Resu
             continue;
         };
         found.last_seq = found.last_seq.max(seq);
-        match read_segment(key, &path, seq, &found.journal) {
+        match read_segment(key, &path) {
             Ok(Some(segment)) => found.index.insert(key, seq, segment),
             Ok(None) => {}
             // One damaged file must not prevent the store from opening.
@@ -125,12 +115,7 @@ fn read_group(key: &GroupKey, folder: &Path, found: &mut RecoveredStore) -> Resu
 }
 
 /// Reads a segment. Returns `None` if it has no events.
-fn read_segment(
-    key: &GroupKey,
-    path: &Path,
-    seq: u64,
-    journal: &JournalWrites,
-) -> io::Result<Option<Segment>> {
+fn read_segment(key: &GroupKey, path: &Path) -> io::Result<Option<Segment>> {
     let file = files::reopen(path)?;
     let length = file.metadata()?.len();
     let Some(mut scanner) = Scanner::new(BufReader::new(file.try_clone()?), length)? else {
@@ -142,13 +127,6 @@ fn read_segment(
     {
         return Ok(Some(Segment::new(header, end, table)));
     }
-    if let Err(error) = journal.replay(SegmentId { seq, salt }, &file) {
-        warn!(path = %path.display(), %error, "the newest events of a log segment are lost");
-    }
-    let length = file.metadata()?.len();
-    let Some(mut scanner) = Scanner::new(BufReader::new(file.try_clone()?), length)? else {
-        return Ok(None);
-    };
     let (end, table) = scan(&mut scanner, has_id_filter(key.group.as_str()))?;
     let table = close(path, &file, salt, end, length, table)?;
     Ok(table.map(|table| Segment::new(header, end, table)))
@@ -222,7 +200,7 @@ fn scan(
                 }
             }
             // The file lost its trailer, but has a complete footer.
-            Record::Footer(_) | Record::Append { .. } => break,
+            Record::Footer(_) => break,
         }
         end = scanner.offset();
     }

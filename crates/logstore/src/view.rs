@@ -1,7 +1,7 @@
-//! A reader's view of a segment: the records in its file, followed by those in memory.
+//! A reader's view of a segment: the records that its file had at one moment.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read, Seek as _, SeekFrom};
+use std::io::{self, BufReader, Seek as _, SeekFrom};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -16,7 +16,6 @@ pub(crate) struct SegmentView {
     pub(crate) ids: Arc<Vec<u32>>,
     header: Header,
     end: u64,
-    buffer: Arc<Vec<u8>>,
 }
 
 impl SegmentView {
@@ -26,22 +25,14 @@ impl SegmentView {
             ids: Arc::clone(segment.table.ids()),
             header: segment.header,
             end: segment.end,
-            buffer: Arc::clone(&segment.buffer),
         }
     }
 
-    /// Returns a scanner at the record that starts at `offset`. The file is opened only if needed.
-    pub(crate) fn scan(&self, offset: u64) -> io::Result<Scanner<impl Read>> {
-        let file_end = self.end - self.buffer.len() as u64;
-        let input: Box<dyn Read> = if let Some(skipped) = offset.checked_sub(file_end) {
-            let skipped = usize::try_from(skipped).unwrap_or(usize::MAX);
-            Box::new(self.buffer.get(skipped..).unwrap_or_default())
-        } else {
-            let mut file = File::open(&self.path)?;
-            file.seek(SeekFrom::Start(offset))?;
-            let both = file.take(file_end - offset).chain(self.buffer.as_slice());
-            Box::new(BufReader::with_capacity(64 * 1024, both))
-        };
+    /// Returns a scanner at the record that starts at `offset`.
+    pub(crate) fn scan(&self, offset: u64) -> io::Result<Scanner> {
+        let mut file = File::open(&self.path)?;
+        file.seek(SeekFrom::Start(offset))?;
+        let input = BufReader::with_capacity(64 * 1024, file);
         Ok(Scanner::at(input, self.header, offset..self.end))
     }
 }

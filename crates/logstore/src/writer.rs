@@ -1,5 +1,5 @@
-//! The writer of the store. It drains the event queue, writes the events to the journal or to their
-//! segments, and updates the index. Then it sends the events to the listeners.
+//! The writer of the store. It drains the event queue, writes the events to their segments,
+//! and updates the index. Then it sends the events to the listeners.
 //!
 //! It also maintains the files: it syncs them to disk, closes segments, and deletes old or surplus
 //! segments. No caller waits for the writer. Events that it cannot write are counted as dropped and
@@ -21,7 +21,6 @@ use crate::active::{ActiveSegment, NumberedEvent};
 use crate::event::{GroupKey, lost_line, next_number};
 use crate::id_filter::{has_id_filter, id_hashes};
 use crate::index::Segment;
-use crate::journal::{self, Journal};
 use crate::options::StoreOptions;
 use crate::plan::{self, LimitExcess, SegmentPosition};
 use crate::queue::DrainedEvents;
@@ -56,7 +55,6 @@ pub struct Writer {
     shared: Arc<SharedStoreState>,
     tail: broadcast::Sender<Chunk>,
     active: BTreeMap<GroupKey, ActiveSegment>,
-    journal: Journal,
     /// Whether the last step had events.
     had_events: bool,
     unsynced: UnsyncedGroups,
@@ -94,7 +92,6 @@ impl Writer {
         let now_ms = shared.clock.monotonic_ms();
         let last_ingested = shared.index().last_ingested();
         Self {
-            journal: new_journal(&shared),
             shared,
             tail,
             active: BTreeMap::new(),
@@ -133,7 +130,7 @@ impl Writer {
     /// Returns the time until the next step, if no events arrive.
     pub(crate) fn pause(&self) -> Duration {
         // The hook may have data of its own to sync after a write.
-        let needs_sync = self.had_events || self.journal.is_dirty() || !self.unsynced.is_empty();
+        let needs_sync = self.had_events || !self.unsynced.is_empty();
         Duration::from_millis(if self.unsynced.is_behind() {
             0
         } else if needs_sync {
@@ -166,9 +163,6 @@ impl Writer {
                 self.log_failure("write", &error);
             }
         }
-        if let Err(error) = self.journal.flush() {
-            self.log_failure("write the journal", &error);
-        }
         self.shared
             .settled
             .store(self.last_ingested, Ordering::Release);
@@ -181,7 +175,6 @@ impl Writer {
         }
         if is_closed {
             self.close_where(u64::MAX, |_| true);
-            self.replace_journal();
         } else {
             self.maintain();
         }
@@ -245,7 +238,7 @@ impl Writer {
                 continue;
             }
             let was_dirty = active.is_dirty;
-            let flushed = active.flush(key, &self.shared, &mut self.journal);
+            let flushed = active.flush(key, &self.shared);
             flushed.map_err(|error| (written, error))?;
             if active.is_dirty && !was_dirty {
                 self.unsynced.add(key.clone(), active.seq);
@@ -255,8 +248,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Creates a group's active segment. Its file is synced soon, because recovery replays the journal
-    /// only into existing files. That is also why a deleted segment never returns.
+    /// Creates a group's active segment.
     fn start_segment(&mut self, key: &GroupKey) -> io::Result<()> {
         // The number is not reused if the creation fails.
         self.last_seq += 1;
@@ -283,7 +275,7 @@ impl Writer {
             return;
         }
         let seq = active.seq;
-        let sealed = active.seal(key, &self.shared);
+        let sealed = active.seal();
         self.shared.index().close(key, seq);
         if let Err(error) = sealed {
             // The segment is readable without its footer, and recovery closes it at the next start.
@@ -311,9 +303,6 @@ impl Writer {
         let monotonic_ms = shared.clock.monotonic_ms();
         if monotonic_ms.saturating_sub(self.synced_ms) >= options.sync_interval_ms {
             self.synced_ms = monotonic_ms;
-            if let Err(error) = self.journal.sync() {
-                self.log_failure("sync the journal", &error);
-            }
             let until_ms = monotonic_ms.saturating_add(TEND_MS);
             let is_aged =
                 |active: &ActiveSegment| plan::is_aged(active.header.opened_ms, now, options);
@@ -332,33 +321,7 @@ impl Writer {
             let deleted = shared.index().with_horizons();
             deleted.iter().for_each(|key| self.purge_deleted(key));
         }
-        if self.journal.is_closed {
-            self.drain_journal();
-        } else {
-            self.sync();
-        }
-    }
-
-    /// Syncs the segments that depend on the closed journal, and then replaces it. That may take many
-    /// steps, in which new events go to their segments' files.
-    fn drain_journal(&mut self) {
-        for (key, active) in &mut self.active {
-            if active.needs_journal && !std::mem::replace(&mut active.is_dirty, true) {
-                self.unsynced.add(key.clone(), active.seq);
-                self.unsynced.begin();
-            }
-        }
         self.sync();
-        if !self.active.values().any(|active| active.needs_journal) {
-            self.replace_journal();
-        }
-    }
-
-    fn replace_journal(&mut self) {
-        match journal::delete(&self.shared.dir) {
-            Ok(()) => self.journal = new_journal(&self.shared),
-            Err(error) => self.log_failure("delete the journal", &error),
-        }
     }
 
     /// Deletes the segments of a group in which all events were deleted. If the active segment has
@@ -388,7 +351,7 @@ impl Writer {
                 // The group's next segment is tracked separately.
                 continue;
             };
-            if let Err(error) = active.sync(&key, &self.shared) {
+            if let Err(error) = active.sync() {
                 self.unsynced.add(key, seq);
                 self.log_failure("sync", &error);
             }
@@ -404,9 +367,7 @@ impl Writer {
         let more = space_estimate::max_growth(groups, options);
         let disk = hearth_node::disk::DiskBudget::new(&self.shared.dir).space();
         let limits = LimitExcess {
-            bytes: options
-                .limit_bytes(disk.available_bytes())
-                .saturating_sub(options.journal_bytes()),
+            bytes: options.limit_bytes(disk.available_bytes()),
             index_bytes: options.index_bytes,
         };
         let (excess, keys, facts, places): (_, _, _, Vec<SegmentPosition>) = {
@@ -437,7 +398,6 @@ impl Writer {
         if self.active.get(key).is_some_and(|active| active.seq == seq) {
             self.active.remove(key);
         }
-        self.journal.on_deleted(seq);
         self.shared.index().remove(key, seq);
         let path = path::segment(&self.shared.dir, key, seq);
         if let Err(error) = files::delete(&self.shared.dir, &path) {
@@ -490,11 +450,6 @@ fn new_header(shared: &SharedStoreState) -> Header {
         opened_ms: shared.clock.unix_ms(),
         salt: shared.random.u64(),
     }
-}
-
-fn new_journal(shared: &SharedStoreState) -> Journal {
-    let max_bytes = shared.options.journal_bytes();
-    Journal::new(&shared.dir, new_header(shared), max_bytes)
 }
 
 /// Rate-limits a log message: returns whether `every_ms` has passed since `logged_ms`, and if so

@@ -263,7 +263,7 @@ def test_records_outlive_the_disks_of_all_workers(cluster, client, api, name):
     explain(api, ids[1], lambda found: "Event" in found)
     for worker in cluster.nodes("worker"):
         hearth(cluster, "drain", worker["id"], "--wait")
-        # A worker has its newest records in its journal and in memory, so it must lose both.
+        # A worker has its newest records on its disk and in memory, so it must lose both.
         os.kill(worker["pid"], signal.SIGSTOP)
         shutil.rmtree(cluster.data_dir / "data" / f"worker-{worker['id']}" / "logs")
         cluster.kill(worker)

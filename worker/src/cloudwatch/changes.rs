@@ -18,7 +18,7 @@ pub(crate) struct ChangedRows {
 }
 
 impl ChangedRows {
-    pub(super) fn add(&mut self, key: &str, record: SegmentRecord) {
+    fn add(&mut self, key: &str, record: SegmentRecord) {
         self.bytes += record.bytes(key);
         self.has_more = self.bytes >= FULL_BYTES;
         self.segment.add(key, record);
@@ -40,13 +40,12 @@ pub(crate) trait ChangeSource: Send + Sync {
 }
 
 /// Returns the random id of a database. On the first call, `schema` creates the table `changes` and
-/// its triggers, and `mark_all` lists the rows that an earlier release wrote.
-pub(super) fn open(connection: &Connection, schema: &str, mark_all: &str) -> Result<u64> {
+/// its triggers.
+pub(super) fn open(connection: &Connection, schema: &str) -> Result<u64> {
     let exists = "SELECT COUNT(*) FROM sqlite_schema WHERE name = 'source'";
     if !connection.query_row(exists, [], |row| row.get::<_, bool>(0))? {
         let transaction = connection.unchecked_transaction()?;
         transaction.execute_batch(schema)?;
-        transaction.execute_batch(mark_all)?;
         transaction.execute_batch(
             "CREATE INDEX changes_by_account ON changes (account, number);
              CREATE TABLE source AS SELECT (random() & 0x7fffffffffffffff) | 1 AS id;",

@@ -5,7 +5,6 @@
 //! and read everything ([`serve`]).
 
 pub(crate) mod changes;
-mod recent;
 pub(crate) mod serve;
 mod store;
 pub(crate) mod usage;

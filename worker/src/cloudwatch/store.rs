@@ -3,9 +3,6 @@
 //! Each value is stored three times: in its minute (or second), in a sum over five minutes, and in
 //! a sum over an hour. So long periods are read quickly. A day is deleted as a whole. The size and
 //! the number of metrics are bounded.
-//!
-//! New values first go to the table `journal`, many in one row. They move to their three places once
-//! a minute, and before each read. Until then, uploads get them from [`RecentPoints`].
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::{Range, RangeInclusive};
@@ -22,7 +19,6 @@ use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Result, Transactio
 use tracing::warn;
 
 use super::changes::{self, ChangeSource, ChangedRows};
-use super::recent::{self, Addition, PointKey, RecentPoints};
 use crate::options::MetricsOptions;
 
 /// The SQLite schema. The column `last` is the time of a metric's latest value, accurate to a few
@@ -40,7 +36,6 @@ CREATE TABLE IF NOT EXISTS points (
     count REAL NOT NULL, sum REAL NOT NULL, min REAL NOT NULL, max REAL NOT NULL, bins TEXT,
     PRIMARY KEY (day, metric, step, at)
 ) STRICT, WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS journal (points BLOB NOT NULL) STRICT;
 ";
 
 /// The raw values that wait for their upload. Sums over longer periods are not uploaded.
@@ -102,40 +97,12 @@ pub(super) struct MetricDatabase {
 #[derive(Debug)]
 struct Inner {
     connection: Connection,
-    /// The points in the journal. `None` while it may have those of an earlier process.
-    recent: Option<RecentPoints>,
     /// The number of metrics of each account.
     metrics: HashMap<String, usize>,
     /// The accounts that may add nothing, because deleting their older days has not made room.
     full_accounts: Vec<String>,
     /// The size at which space is freed next, in bytes.
     free_at_bytes: u64,
-}
-
-impl Inner {
-    /// Moves the values of the journal to the table of points, in one transaction.
-    fn apply_journal(&mut self) -> Result<()> {
-        let tx = self.connection.transaction()?;
-        let mut sums: BTreeMap<(i64, u64), Stats> = BTreeMap::new();
-        let mut select = tx.prepare_cached("SELECT points FROM journal ORDER BY rowid")?;
-        for bytes in select.query_map([], |row| row.get::<_, Vec<u8>>(0))? {
-            for (id, at_s, stats) in recent::decode(&bytes?) {
-                sums.entry((id, at_s)).or_default().merge(&stats);
-            }
-        }
-        drop(select);
-        for ((id, at_s), stats) in sums {
-            write(&tx, id, 0, at_s, &stats)?;
-            for step_s in STEPS_S {
-                write(&tx, id, step_s, at_s - at_s % step_s, &stats)?;
-            }
-        }
-        // Without a condition, SQLite would write even if the table is empty.
-        tx.execute("DELETE FROM journal WHERE rowid > 0", [])?;
-        tx.commit()?;
-        self.recent = Some(RecentPoints::default());
-        Ok(())
-    }
 }
 
 /// Converts an unsigned number to SQLite's signed 64-bit integer.
@@ -216,10 +183,9 @@ impl MetricDatabase {
             .reserve_bytes();
         let max_bytes = options.max_size.0.min(reserve_bytes / 2);
         Ok(Self {
-            source: changes::open(&connection, CHANGES_SCHEMA, MARK_ALL)?,
+            source: changes::open(&connection, CHANGES_SCHEMA)?,
             inner: Mutex::new(Inner {
                 connection,
-                recent: None,
                 metrics,
                 full_accounts: Vec::new(),
                 free_at_bytes: max_bytes,
@@ -238,12 +204,8 @@ impl MetricDatabase {
     pub(super) fn add(&self, account: &AccountId, points: &[Point], now_s: u64) -> Result<u32> {
         let mut inner = self.inner();
         self.may_have_changes.store(true, Ordering::Release);
-        if inner.recent.as_ref().is_none_or(|all| all.is_due(now_s)) {
-            inner.apply_journal()?;
-        }
         let Inner {
             connection,
-            recent,
             metrics,
             full_accounts,
             free_at_bytes,
@@ -262,37 +224,26 @@ impl MetricDatabase {
         // Drop values that are older than the retention period, or more than a day in the future.
         // Values far in the future would never expire.
         let kept = now_s.saturating_sub(self.keep_s)..=now_s + DAY_S;
-        let (recent, mut additions) = (recent.get_or_insert_default(), Vec::new());
+        // Many points are for the same metric, such as those without dimensions.
+        let mut sums: BTreeMap<(i64, u64), Stats> = BTreeMap::new();
         for point in points.iter().filter(|point| kept.contains(&point.at_s)) {
-            let key = PointKey {
-                at_s: point.at_s,
-                metric: point.metric.key(),
-                unit: point.unit.clone(),
-            };
-            let (metric_id, stored) = if let Some(id) = recent.metric_id(account, &key) {
-                (id, Stats::default())
-            } else if let Some((id, is_new)) =
-                find_or_create_metric(&tx, account, &key, new < capacity)?
-            {
-                new += usize::from(is_new);
-                (id, read_point(&tx, point_id(id, 0, key.at_s))?)
-            } else {
-                rejected += 1;
-                continue;
-            };
-            additions.push(Addition {
-                key,
-                metric_id,
-                stored,
-                added: &point.stats,
-            });
+            match find_or_create_metric(&tx, account, point, new < capacity)? {
+                Some((id, is_new)) => {
+                    new += usize::from(is_new);
+                    sums.entry((id, point.at_s))
+                        .or_default()
+                        .merge(&point.stats);
+                }
+                None => rejected += 1,
+            }
         }
-        if !additions.is_empty() {
-            let mut insert = tx.prepare_cached("INSERT INTO journal VALUES (?1)")?;
-            insert.execute([recent::encode(&additions)])?;
+        for ((id, at_s), stats) in sums {
+            write(&tx, id, 0, at_s, &stats)?;
+            for step_s in STEPS_S {
+                write(&tx, id, step_s, at_s - at_s % step_s, &stats)?;
+            }
         }
         tx.commit()?;
-        recent.add(account, additions, now_s);
         *metrics.entry(account.as_str().to_owned()).or_default() += new;
         if bytes(connection)? > *free_at_bytes {
             self.free(&mut inner, now_s)?;
@@ -302,11 +253,7 @@ impl MetricDatabase {
 
     /// Returns the values that match a query.
     pub(super) fn read(&self, account: &AccountId, query: &Query) -> Result<Vec<MetricRow>> {
-        let mut inner = self.inner();
-        // A full disk must not hide the older values.
-        if let Err(error) = inner.apply_journal() {
-            warn!(%error, "a query lacks the newest metrics");
-        }
+        let inner = self.inner();
         // Read in one transaction. Otherwise each of several thousand statements would lock the
         // database file separately.
         let connection = &inner.connection.unchecked_transaction()?;
@@ -377,12 +324,8 @@ impl MetricDatabase {
         let expired_s = now_s.saturating_sub(self.keep_s);
         let mut first = signed(expired_s / DAY_S);
         let today = signed(now_s / DAY_S);
-        // The first deletion makes room on a full disk. The second is for the values of the journal.
-        let expire = "DELETE FROM points WHERE day < ?1";
-        inner.connection.execute(expire, [first])?;
-        inner.apply_journal()?;
         let connection = &inner.connection;
-        connection.execute(expire, [first])?;
+        connection.execute("DELETE FROM points WHERE day < ?1", [first])?;
         // Only the accounts with more than their share pay for a lack of space.
         let mut largest: Vec<String> = Vec::new();
         if bytes(connection)? > self.max_bytes {
@@ -417,51 +360,29 @@ impl ChangeSource for MetricDatabase {
     }
 
     fn accounts(&self) -> Result<Vec<AccountId>> {
-        let mut inner = self.inner();
-        if inner.recent.is_none() {
-            inner.apply_journal()?;
-        }
-        let mut all = changes::accounts(&inner.connection)?;
-        all.extend(
-            inner
-                .recent
-                .iter()
-                .flat_map(RecentPoints::changed_accounts)
-                .cloned(),
-        );
-        all.sort();
-        all.dedup();
+        let inner = self.inner();
+        let all = changes::accounts(&inner.connection)?;
         self.may_have_changes
             .store(!all.is_empty(), Ordering::Release);
         Ok(all)
     }
 
     fn changes(&self, account: &AccountId) -> Result<ChangedRows> {
-        let mut inner = self.inner();
-        let mut rows = changes::read(&inner.connection, CHANGES, account, |row| {
+        changes::read(&self.inner().connection, CHANGES, account, |row| {
             let (at_s, stats) = (unsigned(row.get(3)?), stats(row, 4, true)?);
             let record = SegmentRecord::from_stats(self.source, row.get(2)?, at_s, &stats);
             Ok((row.get(1)?, record))
-        })?;
-        if let Some(recent) = &mut inner.recent {
-            recent.begin_upload(account, self.source, &mut rows);
-        }
-        Ok(rows)
+        })
     }
 
     fn mark_all(&self) -> Result<()> {
-        let mut inner = self.inner();
+        let inner = self.inner();
         self.may_have_changes.store(true, Ordering::Release);
-        inner.apply_journal()?;
         inner.connection.execute_batch(MARK_ALL)
     }
 
     fn acknowledge(&self, account: &AccountId, last: i64) -> Result<()> {
-        let mut inner = self.inner();
-        if let Some(recent) = &mut inner.recent {
-            recent.finish_upload(account);
-        }
-        changes::acknowledge(&inner.connection, account, last)
+        changes::acknowledge(&self.inner().connection, account, last)
     }
 }
 
@@ -480,10 +401,10 @@ fn bytes(connection: &Connection) -> Result<u64> {
 fn find_or_create_metric(
     tx: &Transaction<'_>,
     account: &AccountId,
-    point: &PointKey,
+    point: &Point,
     has_capacity: bool,
 ) -> Result<Option<(i64, bool)>> {
-    let (key, at) = (&point.metric, signed(point.at_s));
+    let (key, at) = (point.metric.key(), signed(point.at_s));
     let mut find = tx.prepare_cached(
         "SELECT id, last FROM metrics WHERE account = ?1 AND key = ?2 AND unit = ?3",
     )?;
@@ -508,23 +429,14 @@ fn find_or_create_metric(
     Ok(Some((tx.last_insert_rowid(), true)))
 }
 
-/// Returns the primary key of a point.
-fn point_id(id: i64, step_s: u64, at_s: u64) -> [i64; 4] {
-    [at_s / DAY_S, unsigned(id), step_s, at_s].map(signed)
-}
-
-fn read_point(tx: &Transaction<'_>, place: [i64; 4]) -> Result<Stats> {
+/// Adds values to those stored for a timestamp.
+fn write(tx: &Transaction<'_>, id: i64, step_s: u64, at_s: u64, new: &Stats) -> Result<()> {
+    let place = [at_s / DAY_S, unsigned(id), step_s, at_s].map(signed);
     let mut find = tx.prepare_cached(
         "SELECT count, sum, min, max, bins FROM points WHERE day = ?1 AND metric = ?2 AND step = ?3 AND at = ?4",
     )?;
     let known = find.query_row(place, |row| stats(row, 0, true));
-    Ok(known.optional()?.unwrap_or_default())
-}
-
-/// Adds values to those stored for a timestamp.
-fn write(tx: &Transaction<'_>, id: i64, step_s: u64, at_s: u64, new: &Stats) -> Result<()> {
-    let place = point_id(id, step_s, at_s);
-    let mut all = read_point(tx, place)?;
+    let mut all = known.optional()?.unwrap_or_default();
     all.merge(new);
     let bins = Some(all.bins()).filter(|bins| !bins.is_empty());
     let bins = bins.and_then(|bins| serde_json::to_string(bins).ok());
@@ -702,15 +614,11 @@ mod tests {
                 .collect::<Vec<_>>()
         };
         assert_eq!(upload(&store), [(source, 2.0)]);
-        // After a crash, all totals in the journal are uploaded.
+        // A change survives a crash.
         store.add(&account, &points[1..], NOW_S).unwrap();
         drop(store);
         let store = open().unwrap();
-        assert_eq!(upload(&store), [(source, 1.0), (source, 3.0)]);
-        // A total has the values of both the table and the journal, which is applied in between.
-        store.add(&account, &points[1..], NOW_S).unwrap();
-        store.add(&account, &points[1..], NOW_S + 60).unwrap();
-        assert_eq!(upload(&store), [(source, 5.0)]);
+        assert_eq!(upload(&store), [(source, 3.0)]);
     }
 
     #[test]

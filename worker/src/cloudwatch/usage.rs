@@ -1,15 +1,14 @@
 //! Billable usage, as this worker has counted it.
 //!
 //! An invocation adds to the counters of its sandbox, and then its REPORT line is logged. The log
-//! writer flushes the counters before the line ([`UsageStore::append_to_journal`]). So the files have
-//! the usage of each REPORT line, even after a crash. That is one row for all functions. Every few
-//! seconds, one transaction moves the journal to the amounts, so nothing counts twice.
+//! writer flushes the counters before the line ([`UsageStore::write`]). So the files have the usage
+//! of each REPORT line, even after a crash. One transaction adds what was taken from the counters,
+//! so nothing counts twice.
 //!
 //! Each amount is stored twice: in its hour, and in the sum of its day. Days are read quickly, and
 //! hours are soon deleted.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -44,7 +43,6 @@ CREATE TABLE IF NOT EXISTS amounts (
     resource TEXT NOT NULL, amount INTEGER NOT NULL,
     PRIMARY KEY (step, at, account, item, resource)
 ) STRICT, WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS journal (lines TEXT NOT NULL) STRICT;
 ";
 /// The amounts that wait for their upload.
 const CHANGES_SCHEMA: &str = "
@@ -70,11 +68,9 @@ INSERT OR IGNORE INTO changes SELECT NULL, step, at, account, item, resource FRO
 const CHANGES: &str = "
 SELECT number, step, at, item || char(10) || resource, amount FROM changes
 CROSS JOIN amounts USING (step, at, account, item, resource) WHERE account = ?1 ORDER BY number";
-/// With `OR FAIL`, SQLite does not copy pages to undo the statement. The transaction undoes it.
-const UPDATE: &str = "
-UPDATE OR FAIL amounts SET amount = amount + ?6
-WHERE step = ?1 AND at = ?2 AND account = ?3 AND item = ?4 AND resource = ?5";
-const INSERT: &str = "INSERT OR FAIL INTO amounts VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
+const ADD: &str = "
+INSERT INTO amounts VALUES (?1, ?2, ?3, ?4, ?5, ?6)
+ON CONFLICT (step, at, account, item, resource) DO UPDATE SET amount = amount + excluded.amount";
 const READ: &str = "
 SELECT account, item, resource, SUM(amount) FROM amounts
 WHERE step = ?1 AND at >= ?2 AND at < ?3 AND (?4 IS NULL OR account = ?4)
@@ -121,11 +117,9 @@ pub(crate) struct UsageStore {
 #[derive(Debug)]
 struct UsageWriter {
     connection: Connection,
-    /// The lines that are not in the journal yet: hour, account, item, resource and amount, separated
-    /// by spaces.
-    unwritten: String,
-    /// Whether the journal may have rows.
-    has_journal: bool,
+    /// The amounts not yet written to disk. The amount is the map's value, and the amount field in
+    /// each key is unused.
+    unwritten: BTreeMap<UsageRecord, u64>,
     is_synced: bool,
     synced_ms: u64,
     /// The hour in which expired usage was last deleted, in seconds since 1970.
@@ -162,7 +156,7 @@ impl UsageMeter {
     }
 
     /// Takes the usage out of the counters.
-    fn take(&self) -> [(BillableItem, u64); 4] {
+    fn take(&self, at_s: u64) -> impl Iterator<Item = UsageRecord> {
         // Clear the flag before taking the counters, so that an invocation which completes in the
         // meantime queues the meter again.
         self.is_waiting.swap(false, Ordering::AcqRel);
@@ -170,103 +164,42 @@ impl UsageMeter {
         let [ms, provisioned_ms] = [0, 1].map(|of| self.billed_ms[of].swap(0, Ordering::Relaxed));
         let arm = usize::from(self.is_arm);
         let (memory, storage) = (u64::from(self.memory_mib), u64::from(self.storage_mib));
-        [
+        let amounts = [
             (REQUESTS[arm], requests),
             (DURATION[arm], ms * memory),
             (PROVISIONED_DURATION[arm], provisioned_ms * memory),
             (STORAGE[arm], (ms + provisioned_ms) * storage),
-        ]
+        ];
+        amounts.into_iter().map(move |(item, amount)| UsageRecord {
+            at_s,
+            account: self.account.clone(),
+            item: item.id(),
+            resource: self.resource.clone(),
+            amount,
+        })
     }
-}
-
-/// Adds up the amounts of the journal lines that are otherwise equal.
-fn sum_lines<'a>(lines: impl Iterator<Item = &'a str>) -> BTreeMap<&'a str, u64> {
-    let mut sums = BTreeMap::new();
-    for (key, amount) in lines.filter_map(|line| line.rsplit_once(' ')) {
-        *sums.entry(key).or_default() += amount.parse::<u64>().unwrap_or(0);
-    }
-    sums
-}
-
-fn parse_line(key: &str, amount: u64) -> Option<UsageRecord> {
-    let mut fields = key.split(' ');
-    Some(UsageRecord {
-        at_s: fields.next()?.parse().ok()?,
-        account: fields.next()?.parse().ok()?,
-        item: fields.next()?.to_owned(),
-        resource: fields.next()?.to_owned(),
-        amount,
-    })
 }
 
 impl UsageWriter {
-    fn push(&mut self, at_s: u64, account: &AccountId, item: &str, resource: &str, amount: u64) {
-        let _ = writeln!(
-            self.unwritten,
-            "{at_s} {account} {item} {resource} {amount}"
-        );
-    }
-
-    fn append_to_journal(&mut self) -> Result<()> {
-        if !self.unwritten.is_empty() {
-            let sql = "INSERT INTO journal VALUES (?1)";
-            self.connection
-                .prepare_cached(sql)?
-                .execute([&self.unwritten])?;
-            self.unwritten.clear();
-            (self.has_journal, self.is_synced) = (true, false);
-        }
-        Ok(())
-    }
-
-    /// Merges the unwritten lines, so that they do not grow with each failed write.
-    fn compact(&mut self) {
-        for (key, amount) in sum_lines(std::mem::take(&mut self.unwritten).lines()) {
-            let _ = writeln!(self.unwritten, "{key} {amount}");
-        }
-    }
-
-    /// Moves the journal to the amounts.
-    fn apply_journal(&mut self, hour_s: u64) -> Result<()> {
-        if !self.has_journal {
+    /// Writes the amounts not yet on disk, together with the records in `more`, which a gateway
+    /// sent. Either all of them are written, or none.
+    fn write(&mut self, more: &[UsageRecord], hour_s: u64) -> Result<()> {
+        if self.unwritten.is_empty() && more.is_empty() {
             return Ok(());
         }
-        let mut select = self
-            .connection
-            .prepare_cached("SELECT lines FROM journal")?;
-        let rows: Vec<String> = select
-            .query_map([], |row| row.get(0))?
-            .collect::<Result<_>>()?;
-        drop(select);
-        let sums = sum_lines(rows.iter().flat_map(|row| row.lines())).into_iter();
-        let all: Vec<_> = sums.filter_map(|(key, sum)| parse_line(key, sum)).collect();
-        self.add(&all, hour_s, true)?;
-        self.has_journal = false;
-        Ok(())
-    }
-
-    /// Adds records to the amounts: either all of them, or none.
-    fn add(&mut self, all: &[UsageRecord], hour_s: u64, empties_journal: bool) -> Result<()> {
         let tx = self.connection.transaction()?;
-        let mut update = tx.prepare_cached(UPDATE)?;
-        for used in all {
+        let own = self.unwritten.iter().map(|(used, amount)| (used, *amount));
+        for (used, amount) in own.chain(more.iter().map(|used| (used, used.amount))) {
             for (step_s, _) in USAGE_STEPS {
-                let values = params![
+                tx.prepare_cached(ADD)?.execute(params![
                     signed(step_s),
                     signed(used.at_s - used.at_s % step_s),
                     used.account.as_str(),
                     used.item,
                     used.resource,
-                    signed(used.amount)
-                ];
-                if update.execute(values)? == 0 {
-                    tx.prepare_cached(INSERT)?.execute(values)?;
-                }
+                    signed(amount)
+                ])?;
             }
-        }
-        drop(update);
-        if empties_journal {
-            tx.execute("DELETE FROM journal", [])?;
         }
         if self.cleaned_s != hour_s {
             for (step_s, keep_s) in USAGE_STEPS {
@@ -275,6 +208,7 @@ impl UsageWriter {
             }
         }
         tx.commit()?;
+        self.unwritten.clear();
         (self.cleaned_s, self.is_synced) = (hour_s, false);
         Ok(())
     }
@@ -303,15 +237,14 @@ impl UsageStore {
         connection.execute_batch(SCHEMA)?;
         let now_ms = clock.monotonic_ms();
         Ok(Arc::new(Self {
-            source: changes::open(&connection, CHANGES_SCHEMA, MARK_ALL)?,
+            source: changes::open(&connection, CHANGES_SCHEMA)?,
             is_behind: AtomicBool::new(true),
             may_have_changes: AtomicBool::new(true),
             waiting: Mutex::default(),
             counted: Mutex::default(),
             writer: Mutex::new(UsageWriter {
                 connection,
-                unwritten: String::new(),
-                has_journal: true,
+                unwritten: BTreeMap::new(),
                 is_synced: true,
                 synced_ms: now_ms,
                 cleaned_s: 0,
@@ -348,31 +281,16 @@ impl UsageStore {
         now_s - now_s % HOUR_S
     }
 
-    /// Writes all usage that this worker has counted so far to the journal. If the write fails, the
-    /// usage stays in memory until the next write.
-    pub(crate) fn append_to_journal(&self) {
-        self.write_then(&[], |_| Ok(()));
-    }
-
-    /// Makes all usage that this worker has counted so far, plus the records in `own`, visible to
-    /// queries and uploads.
-    pub(crate) fn write(&self, own: &[UsageRecord]) {
-        self.write_then(own, |writer| {
-            self.may_have_changes
-                .fetch_or(writer.has_journal, Ordering::AcqRel);
-            writer.apply_journal(self.hour_s())
-        });
+    /// Writes all usage that this worker has counted so far, plus the records in `own`. If the
+    /// write fails, the usage stays in memory until the next write.
+    pub(crate) fn write(&self, own: Vec<UsageRecord>) {
+        self.write_all(own, &[]);
     }
 
     /// Writes usage records that a gateway sent. Returns false if the write fails, in which case
     /// the gateway keeps the records.
     pub(crate) fn add(&self, more: &[UsageRecord]) -> bool {
-        self.write_then(&[], |writer| {
-            self.may_have_changes.store(true, Ordering::Release);
-            writer.add(more, self.hour_s(), false)?;
-            more.iter().for_each(|used| self.count(used));
-            Ok(())
-        })
+        self.write_all(Vec::new(), more)
     }
 
     /// Whether [`Self::write`] has nothing to do. Does not block.
@@ -380,37 +298,27 @@ impl UsageStore {
         locked(&self.waiting).is_empty() && !self.is_behind.load(Ordering::Acquire)
     }
 
-    /// Appends the counters and `own` to the journal, and runs `then`. Returns whether both succeeded.
-    fn write_then(
-        &self,
-        own: &[UsageRecord],
-        then: impl FnOnce(&mut UsageWriter) -> Result<()>,
-    ) -> bool {
+    fn write_all(&self, own: Vec<UsageRecord>, more: &[UsageRecord]) -> bool {
         // Take the writer's lock before draining the meters. Otherwise a concurrent caller could
         // find them empty and return before their usage is on disk.
         let mut writer = locked(&self.writer);
         self.is_behind.store(true, Ordering::Release);
         let waiting = std::mem::take(&mut *locked(&self.waiting));
         let hour_s = self.hour_s();
-        for meter in waiting {
-            for (item, amount) in meter.take().into_iter().filter(|(_, amount)| *amount > 0) {
-                *locked(&self.counted).entry(item).or_default() += amount;
-                writer.push(hour_s, &meter.account, &item.id(), &meter.resource, amount);
-            }
+        let counted = waiting.iter().flat_map(|meter| meter.take(hour_s));
+        for mut used in counted.chain(own).filter(|used| used.amount > 0) {
+            self.count(&used);
+            let amount = std::mem::take(&mut used.amount);
+            *writer.unwritten.entry(used).or_default() += amount;
         }
-        for used in own.iter().filter(|used| used.amount > 0) {
-            self.count(used);
-            writer.push(
-                used.at_s,
-                &used.account,
-                &used.item,
-                &used.resource,
-                used.amount,
-            );
+        if !writer.unwritten.is_empty() || !more.is_empty() {
+            self.may_have_changes.store(true, Ordering::Release);
         }
-        let written = writer.append_to_journal().and_then(|()| then(&mut writer));
+        let written = writer.write(more, hour_s);
         let is_written = written.is_ok();
-        writer.compact();
+        if is_written {
+            more.iter().for_each(|used| self.count(used));
+        }
         let synced = written.and_then(|()| writer.sync(self.clock.monotonic_ms()));
         let has_failed = synced.is_err();
         match synced {
@@ -421,7 +329,7 @@ impl UsageStore {
             _ => {}
         }
         writer.has_failed = has_failed;
-        let is_behind = has_failed || writer.has_journal || !writer.is_synced;
+        let is_behind = has_failed || !writer.is_synced;
         self.is_behind.store(is_behind, Ordering::Release);
         is_written
     }
@@ -532,7 +440,7 @@ impl Engine {
         if provisioned.is_empty() && usage.is_idle() {
             return;
         }
-        if let Err(error) = blocking::run(move || usage.write(&provisioned)).await {
+        if let Err(error) = blocking::run(move || usage.write(provisioned)).await {
             warn!(%error, "usage is not written");
         }
     }
@@ -576,16 +484,13 @@ mod tests {
                 meter.record_invocation(*billed_ms, *is_provisioned);
             }
             meter.submit();
-            usage.append_to_journal();
+            usage.write(Vec::new());
         }
         // This invocation has no REPORT line on disk yet.
         meter.record_invocation(1_000, false);
         drop((meter, usage));
         let usage = open();
-        assert!(!usage.is_idle());
-        usage.write(&[]);
-        let usage = open();
-        usage.write(&[]);
+        usage.write(Vec::new());
         let expected = [
             (DURATION[0], 8 * 128),
             (PROVISIONED_DURATION[0], 5 * 128),
@@ -611,15 +516,10 @@ mod tests {
             amount,
         };
         sql("DROP TABLE amounts");
-        usage.write(&[used(REQUESTS[0], 1)]);
-        sql("ALTER TABLE journal RENAME TO hidden");
-        usage.write(&[used(REQUESTS[0], 1), used(REQUESTS[0], 1)]);
-        assert_eq!(locked(&usage.writer).unwritten.lines().count(), 1);
-        sql("ALTER TABLE hidden RENAME TO journal");
+        usage.write(vec![used(REQUESTS[0], 3)]);
         assert!(!usage.add(&[used(REQUESTS[1], 5)]));
         sql(SCHEMA);
         assert!(usage.add(&[used(REQUESTS[1], 7)]));
-        usage.write(&[]);
         let expected = [(REQUESTS[0].id(), 3), (REQUESTS[1].id(), 7)];
         assert_eq!(amounts(&usage, [HOUR, HOUR + HOUR_S]), expected);
         // Daily sums are retained longer than hourly ones.

@@ -60,7 +60,7 @@ impl Logs {
         if let Some(usage) = measured.usage.clone() {
             // Billable usage is written to disk first, so that no REPORT line is on disk before the
             // usage that it reports.
-            store.before_writes(move || usage.append_to_journal());
+            store.before_writes(move || usage.write(Vec::new()));
         }
         let logs = Self {
             store: Some(store),

@@ -59,8 +59,7 @@ fn the_store_is_never_larger_than_it_may_be() {
             fixture.writer.step();
             let stats = fixture.store.stats();
             assert!(fixture.bytes_on_disk() <= stats.bytes);
-            let journal = fixture.journal().metadata().map_or(0, |file| file.len());
-            assert!(stats.bytes + journal <= 60_000, "{}", stats.bytes);
+            assert!(stats.bytes <= 60_000, "{}", stats.bytes);
         }
     }
     fixture.writer.step();
@@ -149,7 +148,7 @@ fn the_index_of_many_streams_is_limited() {
 }
 
 #[test]
-fn many_groups_keep_one_file_open() {
+fn many_groups_keep_no_file_open() {
     let mut fixture = Fixture::new(small());
     let in_use = || {
         let descriptors = std::fs::read_dir("/proc/self/fd").unwrap();
@@ -168,7 +167,7 @@ fn many_groups_keep_one_file_open() {
         let ours = ours
             .filter(|path| path.starts_with(fixture.dir.path()))
             .count();
-        assert_eq!(ours, 1);
+        assert_eq!(ours, 0);
     }
     for n in 0..20 {
         assert_eq!(fixture.all(&format!("g{n}")).len(), 3);
@@ -234,8 +233,7 @@ fn a_slow_disk_makes_a_few_groups_durable_in_each_step() {
     let append = |name: &str| {
         let event = NewEvent {
             timestamp_ms: 1,
-            // Smaller events would go to the journal.
-            message: &vec![b'x'; 70_000],
+            message: b"x",
         };
         store.append(&account(), &group(name), &"s".parse().unwrap(), &[event]);
     };
@@ -275,4 +273,15 @@ fn events_that_cannot_be_written_are_counted_as_dropped() {
     std::fs::remove_file(fixture.dir.path().join("123456789012/bad")).unwrap();
     fixture.append_and_write("bad", "s", &[(3, "d")]);
     assert_eq!(fixture.messages("bad"), ["d"]);
+}
+
+#[test]
+fn an_idle_writer_sleeps_for_an_hour() {
+    let mut fixture = Fixture::new(small());
+    fixture.append_and_write("g", "s", &[(1, "a")]);
+    for seconds in [1, 60, 3_600, 3_600] {
+        assert_eq!(fixture.writer.pause().as_secs(), seconds);
+        fixture.clock.advance_ms(seconds * 1_000);
+        fixture.writer.step();
+    }
 }

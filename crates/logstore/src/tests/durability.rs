@@ -99,7 +99,7 @@ fn whole_before(path: &Path, cut: u64) -> Vec<u64> {
         let time = match scanner.next().unwrap() {
             Some(Record::Event { timestamp_ms, .. }) => Some(timestamp_ms),
             Some(Record::Stream { .. }) => None,
-            Some(Record::Footer(_) | Record::Append { .. }) | None => return times,
+            Some(Record::Footer(_)) | None => return times,
         };
         if scanner.offset() > cut {
             return times;
@@ -251,8 +251,6 @@ proptest! {
                 }
                 StoreAction::Tear(part) => {
                     model.waiting.clear();
-                    // The journal would repair the file, so it is replayed first.
-                    fixture.reopen(true);
                     model.tear(&fixture, part);
                     fixture.reopen(true);
                 }

@@ -4,7 +4,6 @@
 mod bounds;
 mod deleting;
 mod durability;
-mod journal;
 mod new_events;
 mod reading;
 
@@ -124,17 +123,13 @@ impl Fixture {
                 let path = entry.unwrap().path();
                 if path.is_dir() {
                     folders.push(path);
-                } else if path != self.journal() {
+                } else {
                     found.push(path);
                 }
             }
         }
         found.sort();
         found
-    }
-
-    fn journal(&self) -> PathBuf {
-        self.dir.path().join(crate::journal::FILE)
     }
 
     fn bytes_on_disk(&self) -> u64 {
