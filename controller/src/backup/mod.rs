@@ -48,8 +48,8 @@ pub(crate) use stream::{BackupParts, ChunkStream, MetadataSnapshot, file};
 
 use crate::blobs::{BlobError, Digest};
 
-/// The version of the file's layout. Other versions are rejected.
-pub const FORMAT_VERSION: u32 = 2;
+/// The format of the file and of the data in it. Other versions are rejected.
+pub const FORMAT_VERSION: u32 = hearth_node::data_dir::FORMAT;
 /// Size of a chunk of a [`Part`] before its encryption, bytes.
 const PART_CHUNK_BYTES: usize = 1 << 20;
 /// Size of a tar block, bytes. A header has one block, and content is filled up to whole blocks.
@@ -311,7 +311,7 @@ fn tail(sum: Sha256) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     //! Tests of a backup that is written through the stream and read back from a file: a whole one,
-    //! a damaged one, and one of an earlier release.
+    //! a damaged one, and one of another format.
 
     use std::fs;
     use std::path::{Path, PathBuf};
@@ -332,11 +332,11 @@ mod tests {
     const CODES: [&[u8]; 3] = [b"", b"a zip", &[7; 300_000]];
 
     /// A snapshot of the metadata.
-    const METADATA_OF_FORMAT_1: &[u8] = include_bytes!("golden/metadata-1.json");
+    const SAMPLE_METADATA: &[u8] = include_bytes!("golden/metadata-1.json");
 
     fn machine() -> ReplicatedState {
         let mut machine = ReplicatedState::default();
-        machine.restore(METADATA_OF_FORMAT_1).unwrap();
+        machine.restore(SAMPLE_METADATA).unwrap();
         machine
     }
 
@@ -349,7 +349,7 @@ mod tests {
             taken_at_ms: 1_700_000_000_000,
             written_by: "0.1.0".to_owned(),
             functions: machine().state().functions.iter().count() as u64,
-            metadata: Box::new(|| METADATA_OF_FORMAT_1.to_vec()),
+            metadata: Box::new(|| SAMPLE_METADATA.to_vec()),
             documents: machine().state().documents.clone(),
             blobs,
             segments: [].into(),
@@ -455,7 +455,7 @@ mod tests {
         let here = std::thread::current().id();
         let metadata = move || {
             assert_ne!(std::thread::current().id(), here);
-            METADATA_OF_FORMAT_1.to_vec()
+            SAMPLE_METADATA.to_vec()
         };
         let taken = MetadataSnapshot {
             metadata: Box::new(metadata),
@@ -628,18 +628,23 @@ mod tests {
         assert!(!new.data_dir.exists());
     }
 
-    /// A backup of format 1 lacks the cluster's keys.
     #[tokio::test]
-    async fn an_older_format_is_rejected_before_anything_is_written() {
-        let golden = include_bytes!("golden/format-1.tar");
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("backup");
-        fs::write(&path, golden).unwrap();
-        let new = new_cluster(dir.path().join("data"));
-        let error = restore(&source(&path), &new, &mut |_, _| {})
-            .await
-            .unwrap_err();
-        assert!(error_chain(&error).contains("has format 1"), "{error}");
-        assert!(!new.data_dir.exists());
+    async fn another_format_is_rejected_before_anything_is_written() {
+        for format in [FORMAT_VERSION - 1, FORMAT_VERSION + 1] {
+            let manifest = format!(r#"{{"format_version":{format}}}"#);
+            let mut bytes = header(MANIFEST, manifest.len() as u64).to_vec();
+            bytes.extend_from_slice(manifest.as_bytes());
+            bytes.resize(2 * BLOCK_BYTES + TAIL_BYTES, 0);
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("backup");
+            fs::write(&path, bytes).unwrap();
+            let new = new_cluster(dir.path().join("data"));
+            let error = restore(&source(&path), &new, &mut |_, _| {})
+                .await
+                .unwrap_err();
+            let expected = format!("has format {format}");
+            assert!(error_chain(&error).contains(&expected), "{error}");
+            assert!(!new.data_dir.exists());
+        }
     }
 }

@@ -31,7 +31,9 @@ pub enum VerifyError {
     #[error("this is no backup of hearth, or its beginning is damaged")]
     NoBackup,
     /// The file has this format version, which this release cannot read.
-    #[error("the backup has format {0}, this release reads only format {FORMAT_VERSION}")]
+    #[error(
+        "the backup has format {0}, and this release reads only format {FORMAT_VERSION}: restore it with the release that wrote it"
+    )]
     Format(u32),
     /// The file does not match its digest, so it has changed since it was written.
     #[error("the backup is damaged or truncated: its content does not have the digest at its end")]

@@ -16,7 +16,7 @@ use futures::stream::FuturesUnordered;
 use hearth_controller::backup::{self, BackupSource, Manifest, NewCluster, RestoreSummary};
 use hearth_node::NodeEnv;
 use hearth_node::clock::SharedClock;
-use hearth_node::data_dir::{RestoreMarker, write_atomic};
+use hearth_node::data_dir::{RestoreMarker, write_atomic, write_format};
 use hearth_node::grpc::with_deadline;
 use hearth_proto::internal::v1 as pb;
 use pb::backup_part::Part;
@@ -321,6 +321,7 @@ pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     // Only `hearth up` needs cluster.json. With `--addr`, the restored controller is run by `hearth
     // controller` instead, so the file is not written.
     if args.addr.is_none() {
+        write_format(&data_dir)?;
         let bytes = serde_json::to_vec_pretty(&cluster).context("encoding cluster.json")?;
         write_atomic(&data_dir.join("cluster.json"), &bytes, 0o644)
             .context("writing cluster.json")?;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use hearth_core::isolation::GVISOR;
 use hearth_node::config::{self, DocumentedOptions};
+use hearth_node::data_dir::check_format;
 use hearth_node::net::SharedNet;
 use hearth_node::telemetry::{self, TelemetryGuard, TelemetryOptions};
 use hearth_node::tls::NodeRole;
@@ -43,6 +44,7 @@ pub(crate) async fn controller(args: RoleArgs) -> anyhow::Result<()> {
     let Some(mut options) = load::<hearth_controller::Options>(&args)? else {
         return Ok(());
     };
+    check_format(&options.data_dir)?;
     if options.backup.storage_address.is_empty() {
         let storage = crate::machine::ClusterSettings::storage_in(&options.machine_dir)?;
         options.backup.storage_address = storage.unwrap_or_default();
@@ -87,6 +89,7 @@ pub(crate) async fn worker(args: RoleArgs) -> anyhow::Result<()> {
     let Some(mut options) = load::<hearth_worker::Options>(&args)? else {
         return Ok(());
     };
+    check_format(&options.data_dir)?;
     if let Some(dir) = options.tls.own_dir(Some(&options.data_dir)) {
         trust::add_remembered_controllers(&mut options.controllers, &dir);
     }
@@ -140,6 +143,7 @@ pub(crate) async fn storage(args: RoleArgs) -> anyhow::Result<()> {
     let Some(mut options) = load::<hearth_storage::node::NodeOptions>(&args)? else {
         return Ok(());
     };
+    check_format(&options.data_dir)?;
     options.validate().map_err(anyhow::Error::msg)?;
     if let Some(dir) = options.tls.own_dir(Some(&options.data_dir)) {
         trust::add_remembered_controllers(&mut options.controllers, &dir);

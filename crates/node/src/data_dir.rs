@@ -9,6 +9,14 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+/// The format of all stored data, in data directories and in backups. Raise it for a change that
+/// the previous release would misread. Development builds wrote backups of formats 1 and 2.
+pub const FORMAT: u32 = 3;
+/// The file with the [`FORMAT`] of a data directory. It is written before any data.
+pub const FORMAT_FILE: &str = "format";
+/// The files of which a directory with data has at least one. Operators and installers may put
+/// other files, such as certificates, into a new directory.
+const DATA_FILES: [&str; 3] = [LOCK_FILE, IDENTITY_FILE, "cluster.json"];
 const LOCK_FILE: &str = "lock";
 const IDENTITY_FILE: &str = "identity.json";
 const IDENTITY_MODE: u32 = 0o600;
@@ -59,6 +67,13 @@ pub enum DataDirError {
         #[source]
         source: io::Error,
     },
+    /// The directory has data that this release cannot read.
+    #[error("data directory {} has {found}, and this release reads only format {FORMAT}. Nothing was changed: use the release that wrote it, or choose an empty directory", path.display())]
+    Format {
+        path: PathBuf,
+        /// The directory's format, in words.
+        found: String,
+    },
     /// The directory has a [`RestoreMarker`].
     #[error("the restore into {} did not complete: delete the directory, and restore again", .0.display())]
     IncompleteRestore(PathBuf),
@@ -93,6 +108,37 @@ fn io_error<'a>(
         path: path.to_owned(),
         source,
     }
+}
+
+/// Checks that a directory is new or has data of this release's [`FORMAT`]. It writes nothing. Call
+/// it before any write to a directory that is not open as a [`DataDir`].
+pub fn check_format(dir: &Path) -> Result<(), DataDirError> {
+    // The data is checked first, because another process may be creating both now.
+    let has_data = DATA_FILES.iter().any(|name| dir.join(name).exists());
+    let path = dir.join(FORMAT_FILE);
+    let found = match fs::read(&path) {
+        Ok(bytes) => match String::from_utf8_lossy(&bytes).trim().parse::<u32>() {
+            Ok(FORMAT) => return Ok(()),
+            Ok(other) => format!("format {other}"),
+            Err(_) => format!("a damaged file `{FORMAT_FILE}`"),
+        },
+        // Without data, the error of an unusable path is reported when the directory is created.
+        Err(_) if !has_data && !path.is_file() => return Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => "an older format".to_owned(),
+        Err(error) => return Err(io_error("read", &path)(error)),
+    };
+    let path = dir.to_owned();
+    Err(DataDirError::Format { path, found })
+}
+
+/// Records the [`FORMAT`] in a new directory. An existing record stays.
+pub fn write_format(dir: &Path) -> Result<(), DataDirError> {
+    let path = dir.join(FORMAT_FILE);
+    if path.try_exists().map_err(io_error("read", &path))? {
+        return Ok(());
+    }
+    let text = format!("{FORMAT}\n");
+    write_atomic(&path, text.as_bytes(), IDENTITY_MODE).map_err(io_error("write", &path))
 }
 
 /// Creates a directory that only its owner can enter, or restricts an existing one. This protects all
@@ -158,12 +204,15 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Creates the directory if it is missing, restricts it to its owner, and locks it.
+    /// Checks the directory's format, creates it if it is missing, restricts it to its owner, and
+    /// locks it.
     pub fn open(path: &Path) -> Result<Self, DataDirError> {
+        check_format(path)?;
         create_dir(path)?;
         if path.join(RestoreMarker::FILE).exists() {
             return Err(DataDirError::IncompleteRestore(path.to_owned()));
         }
+        write_format(path)?;
         let lock = lock(path)?;
         Ok(Self {
             path: path.to_owned(),
@@ -360,9 +409,8 @@ mod tests {
         ));
     }
 
-    /// The test data is an identity file as the first release wrote it.
     #[test]
-    fn an_identity_of_the_first_release_stays_readable() {
+    fn the_identity_file_keeps_its_format() {
         let golden = "{\n  \"cluster_id\": \"c1\",\n  \"role\": \"worker\",\n  \"node\": \"n1\"\n}";
         let temporary = tempfile::tempdir().unwrap();
         let dir = DataDir::open(temporary.path()).unwrap();
@@ -372,6 +420,38 @@ mod tests {
         dir.claim(&identity("c1", "worker")).unwrap();
         let now = fs::read_to_string(temporary.path().join("identity.json")).unwrap();
         assert_eq!(now, golden);
+    }
+
+    #[test]
+    fn a_directory_of_another_format_is_rejected_and_stays_untouched() {
+        use std::os::unix::fs::PermissionsExt;
+        let contents = |dir: &Path| {
+            let paths = fs::read_dir(dir).unwrap().map(|one| one.unwrap().path());
+            let mut files: Vec<_> = paths.map(|path| (fs::read(&path).unwrap(), path)).collect();
+            files.sort();
+            (files, fs::metadata(dir).unwrap().permissions().mode())
+        };
+        let newer = (FORMAT + 1).to_string();
+        let markers = [
+            (None, "an older format".to_owned()),
+            (Some("1"), "has format 1".to_owned()),
+            (Some(newer.as_str()), format!("has format {newer}")),
+            (Some(""), "damaged".to_owned()),
+        ];
+        for name in DATA_FILES {
+            for (marker, expected) in &markers {
+                let dir = tempfile::tempdir().unwrap();
+                fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
+                fs::write(dir.path().join(name), "data").unwrap();
+                if let Some(marker) = marker {
+                    fs::write(dir.path().join(FORMAT_FILE), marker).unwrap();
+                }
+                let before = contents(dir.path());
+                let error = DataDir::open(dir.path()).unwrap_err().to_string();
+                assert!(error.contains(expected.as_str()), "{error}");
+                assert_eq!(contents(dir.path()), before);
+            }
+        }
     }
 
     #[test]

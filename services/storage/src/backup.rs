@@ -12,7 +12,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
-use hearth_node::data_dir::DataDir;
+use hearth_node::data_dir::{DataDir, FORMAT, FORMAT_FILE};
 use rusqlite::Connection;
 use tokio::sync::OwnedMutexGuard;
 
@@ -36,7 +36,8 @@ const DATABASES: [(&str, &str); 3] = [
     ("kinesis", kinesis::DATABASE),
     ("s3", s3::INDEX),
 ];
-const HEADER: &str = "hearth storage backup, format 1";
+/// The first line of a backup, without the number of its format.
+const HEADER: &str = "hearth storage backup, format ";
 const END: &str = "end";
 const LINE_MAX_BYTES: u64 = 256;
 const BUFFER_BYTES: usize = 256 << 10;
@@ -154,7 +155,7 @@ impl<W: Write> BackupWriter<W> {
     fn new(out: W) -> io::Result<Self> {
         let digest = Context::new(&SHA256);
         let mut writer = Self { out, digest };
-        writeln!(writer, "{HEADER}")?;
+        writeln!(writer, "{HEADER}{FORMAT}")?;
         Ok(writer)
     }
 
@@ -208,18 +209,26 @@ fn read_line(input: &mut impl BufRead, digest: &mut Context) -> io::Result<Strin
     Ok(String::from_utf8_lossy(&line).into_owned())
 }
 
+/// Reads the first line, and rejects a backup of another format.
+fn read_header(input: &mut impl BufRead, digest: &mut Context) -> io::Result<()> {
+    let foreign = || damaged("not one of `hearth storage backup`");
+    let line = match read_line(input, digest) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(foreign()),
+        line => line?,
+    };
+    let found = line.strip_prefix(HEADER).ok_or_else(foreign)?;
+    if found == FORMAT.to_string() {
+        return Ok(());
+    }
+    Err(damaged(&format!(
+        "of format {found}, and this release reads only format {FORMAT}: restore it with the release that wrote it"
+    )))
+}
+
 /// Reads and checks a backup. Its files are written below `dir`, if there is one.
 fn read(mut input: impl BufRead, dir: Option<&Path>) -> io::Result<Summary> {
     let (mut digest, mut summary) = (Context::new(&SHA256), Summary::default());
-    match read_line(&mut input, &mut digest) {
-        Ok(line) if line == HEADER => {}
-        Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
-        _ => {
-            return Err(damaged(
-                "not one of `hearth storage backup`, or from a later release",
-            ));
-        }
-    }
+    read_header(&mut input, &mut digest)?;
     let databases = DATABASES.map(|(dir, file)| format!("{dir}/{file}"));
     let mut required = std::iter::once(SCOPE.to_owned()).chain(databases);
     loop {
@@ -281,7 +290,10 @@ pub fn verify(file: &Path) -> io::Result<Summary> {
 /// Creates the data directory of a storage node from a backup. The directory must be missing or
 /// empty, and is so again after a failure. If the process is killed, no node starts on the
 /// directory, and the restore can be repeated. This function blocks.
-pub fn restore(input: impl BufRead, data_dir: &Path, now_ms: u64) -> io::Result<Summary> {
+pub fn restore(mut input: impl BufRead, data_dir: &Path, now_ms: u64) -> io::Result<Summary> {
+    // The format is checked before the directory is touched. The checksum covers that line too.
+    read_header(&mut input, &mut Context::new(&SHA256))?;
+    let input = io::Cursor::new(format!("{HEADER}{FORMAT}\n")).chain(input);
     let existed = data_dir.try_exists()?;
     if existed {
         check_empty(data_dir)?;
@@ -292,6 +304,8 @@ pub fn restore(input: impl BufRead, data_dir: &Path, now_ms: u64) -> io::Result<
     if restored.is_err() {
         let _ = remove_dir(&data_dir.join(RESTORING));
         let _ = fs::remove_file(data_dir.join("lock"));
+        // A marker that remains does not prevent the next restore.
+        let _ = fs::remove_file(data_dir.join(FORMAT_FILE));
         if !existed {
             let _ = fs::remove_dir(data_dir);
         }
@@ -303,7 +317,7 @@ pub fn restore(input: impl BufRead, data_dir: &Path, now_ms: u64) -> io::Result<
 fn check_empty(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let name = entry?.file_name();
-        if !["lost+found", "lock", RESTORING]
+        if !["lost+found", "lock", FORMAT_FILE, RESTORING]
             .iter()
             .any(|ok| name == *ok)
         {
@@ -394,6 +408,18 @@ mod tests {
             assert!(read(&changed[..], None).is_err(), "{at}");
         }
         assert!(read(&[&whole[..], b"x"].concat()[..], None).is_err());
+    }
+
+    #[test]
+    fn another_format_is_rejected_before_anything_is_written() {
+        let dir = tempfile::tempdir().unwrap();
+        for format in [FORMAT - 1, FORMAT + 1] {
+            let backup = format!("{HEADER}{format}\n");
+            let error = restore(backup.as_bytes(), &dir.path().join("a/b"), 0).unwrap_err();
+            let expected = format!("of format {format}");
+            assert!(error.to_string().contains(&expected), "{error}");
+            assert!(!dir.path().join("a").exists());
+        }
     }
 
     #[test]

@@ -214,7 +214,7 @@ def test_an_invalid_backup_is_rejected_with_one_line(tmp_path):
     refused(hearth("restore", bad, "--data-dir", data, check=False), "bad.tar")
     bad.write_bytes(good[: len(good) // 2])
     refused(hearth("restore", bad, "--data-dir", data, check=False), "truncated")
-    bad.write_bytes(good.replace(b'"format_version": 2', b'"format_version": 9', 1))
+    bad.write_bytes(good.replace(b'"format_version": 3', b'"format_version": 9', 1))
     refused(hearth("restore", bad, "--data-dir", data, check=False), "format 9")
     assert not data.exists(), "nothing is left of what failed"
     data.mkdir()

@@ -185,6 +185,29 @@ def test_the_data_dir_of_another_cluster_is_rejected(tmp_path):
     refused(done, "belongs to cluster")
 
 
+@pytest.mark.parametrize("marker, found", [(None, "an older format"), ("99\n", "format 99")])
+@pytest.mark.parametrize("role", ["up", "controller", "worker", "storage"])
+def test_a_data_dir_of_another_format_is_rejected_and_stays_untouched(tmp_path, role, marker, found):
+    data = tmp_path / "data"
+    (data / "blobs").mkdir(parents=True)
+    (data / "blobs" / "one").write_text("precious")
+    (data / "lock").write_text("1\n")
+    if marker:
+        (data / "format").write_text(marker)
+
+    def contents():
+        return {
+            p: (p.stat().st_mode, p.stat().st_mtime_ns, p.is_file() and p.read_bytes())
+            for p in (data, *data.rglob("*"))
+        }
+
+    before, config = contents(), tmp_path / "node.toml"
+    config.write_text(f'data_dir = "{data}"\n')
+    words = ("--data-dir", data, "--listen", "127.0.0.1:0") if role == "up" else ("--config", config)
+    refused(hearth(role, *words), f"has {found}", "Nothing was changed")
+    assert contents() == before
+
+
 def test_a_data_dir_is_used_by_one_cluster_at_a_time(tmp_path):
     cluster = Cluster(tmp_path).start()
     try:

@@ -247,7 +247,8 @@ def test_commands_trust_no_offered_ca_beyond_loopback(site, tmp_path):
 
 
 def test_a_gateway_must_have_the_ca_of_its_data_directory(site, tmp_path):
-    (tmp_path / "cluster.json").write_bytes((site.data_dir / "data/cluster.json").read_bytes())
+    for file in ("format", "cluster.json"):
+        (tmp_path / file).write_bytes((site.data_dir / "data" / file).read_bytes())
     flags, _ = write_certificate(tmp_path, "other.example.com", 1)
     (tmp_path / "client-ca.pem").write_bytes(pathlib.Path(flags[1]).read_bytes())
     done = subprocess.run([HEARTH, "ca", "export", "--data-dir", tmp_path], capture_output=True, text=True, timeout=60)

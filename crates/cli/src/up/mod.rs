@@ -250,6 +250,9 @@ fn certify(args: &UpArgs, cluster: &ClusterPlan, node_env: &NodeEnv) -> anyhow::
 
 /// Returns the cluster in `cluster.json` of a data directory, or `None` if there is no such file.
 pub(crate) fn read_cluster(file: &Path) -> anyhow::Result<Option<ClusterPlan>> {
+    if let Some(dir) = file.parent() {
+        hearth_node::data_dir::check_format(dir)?;
+    }
     match std::fs::read(file) {
         Ok(bytes) => Ok(Some(
             serde_json::from_slice(&bytes)

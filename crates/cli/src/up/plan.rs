@@ -67,7 +67,6 @@ impl PlannedNode {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ClusterPlan {
-    pub(crate) format: u32,
     pub(crate) cluster_id: String,
     pub(crate) region: String,
     pub(crate) account_id: String,
@@ -80,9 +79,6 @@ impl ClusterPlan {
         self.nodes.len() == 3
     }
 }
-
-/// The version of the `cluster.json` format that this build reads and writes.
-pub(crate) const FORMAT: u32 = 1;
 
 /// A cluster as the command line describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,8 +112,6 @@ pub(crate) enum PlanError {
     NoPort,
     #[error("--console-port {0}: a node has this port, and the console needs its own")]
     ConsolePort(u16),
-    #[error("cluster.json has format {0}, this build reads format {FORMAT}")]
-    Format(u32),
     #[error("--account-id {0}: an account id has 12 digits, and is not the platform's")]
     AccountId(String),
 }
@@ -136,7 +130,6 @@ pub(crate) fn plan(
     let mut cluster = match existing {
         Some(cluster) => check_existing(desired, cluster)?,
         None => ClusterPlan {
-            format: FORMAT,
             cluster_id: format!("{:016x}", draw()),
             region: desired.region.clone().unwrap_or_else(|| "us-east-1".into()),
             account_id: desired
@@ -249,9 +242,6 @@ fn rebind_if_moved(
 }
 
 fn check_existing(desired: &ClusterSpec, cluster: ClusterPlan) -> Result<ClusterPlan, PlanError> {
-    if cluster.format != FORMAT {
-        return Err(PlanError::Format(cluster.format));
-    }
     let differs = |flag, desired: &Option<String>, has: &String| match desired {
         Some(desired) if desired != has => Err(PlanError::Differs {
             flag,
@@ -388,11 +378,9 @@ mod tests {
         assert_eq!(ports.len(), 2 * cluster.nodes.len());
     }
 
-    /// The text is `cluster.json` in the format of the first release.
     #[test]
-    fn a_cluster_of_format_1_stays_readable() {
+    fn the_cluster_file_keeps_its_format() {
         let golden = r#"{
-  "format": 1,
   "cluster_id": "0000000000000001",
   "region": "us-east-1",
   "account_id": "000000000000",
@@ -413,7 +401,7 @@ mod tests {
             admin_addr: "127.0.0.1:15003".parse().unwrap(),
             console_port: None,
         };
-        assert_eq!((read.format, &read.nodes), (FORMAT, &vec![node]));
+        assert_eq!(read.nodes, [node]);
         assert_eq!(serde_json::to_string_pretty(&read).unwrap(), golden);
     }
 

@@ -160,7 +160,7 @@ pub(super) async fn console(announcement: &ReadinessReporter<'_>) -> String {
 mod tests {
     use std::net::SocketAddr;
 
-    use super::super::plan::{FORMAT, PlannedNode};
+    use super::super::plan::PlannedNode;
     use super::*;
 
     fn cluster(nodes: &[(Role, u64)]) -> ClusterPlan {
@@ -173,7 +173,6 @@ mod tests {
             console_port: None,
         };
         ClusterPlan {
-            format: FORMAT,
             cluster_id: "c".to_owned(),
             region: "us-east-1".to_owned(),
             account_id: "000000000000".to_owned(),
