@@ -100,8 +100,8 @@ class Cluster:
         self.ready_file = self.data_dir / "ready.json"
         self.shape = (controllers, workers, gateways)
         self.extra = list(extra)
-        # Tests share the runtimes, and some need one to be missing. Earlier releases lack the flag.
-        if not installs_runtimes and executable == HEARTH:
+        # Tests share the runtimes, and some need one to be missing.
+        if not installs_runtimes:
             self.extra.append("--no-runtime-install")
         # On loopback nobody is there to be reached, and tests leave the host's network alone.
         self.network = network

@@ -484,20 +484,11 @@ mod tests {
             .spawn()
             .unwrap();
         fs::write(memory.join("cgroup.procs"), sleeper.id().to_string()).unwrap();
-        // Earlier releases used the cgroup v1 freezer, where a frozen process cannot be killed.
-        let freezer = Path::new("/sys/fs/cgroup/freezer");
-        let frozen = freezer.join("hearth").join(&worker_id).join("old-1");
-        if freezer.exists() {
-            fs::create_dir_all(&frozen).unwrap();
-            fs::write(frozen.join("cgroup.procs"), sleeper.id().to_string()).unwrap();
-            fs::write(frozen.join("freezer.state"), "FROZEN").unwrap();
-        }
         let reaper = std::thread::spawn(move || sleeper.wait().unwrap());
         let driver = NativeDriver::open(config(&worker_id)).await.unwrap();
-        assert!(!memory.exists() && !frozen.exists());
+        assert!(!memory.exists());
         assert!(!reaper.join().unwrap().success());
         driver.shutdown().await;
-        assert!(!frozen.parent().unwrap().exists());
     }
 
     #[tokio::test]

@@ -24,18 +24,14 @@ use crate::raft::{
     WriteSnapshot,
 };
 
-/// Format of snapshots that hold all messages. Earlier releases wrote them.
-const FULL_FORMAT: u32 = 1;
-/// Format of snapshots that hold only the applied index of the database.
-const FORMAT: u32 = 2;
-/// The command level of `Command::Purge`.
-pub(super) const PURGE_LEVEL: u32 = 1;
+/// The format of snapshots.
+const FORMAT: u32 = 1;
 
 /// The Raft state machine of one group of the message log.
 pub(crate) struct MessageMachine {
     state: DiskState,
-    /// The snapshot that is being restored.
-    restoring: Option<pb::MessageLogSnapshot>,
+    /// The applied index of the snapshot that is being restored.
+    restoring: Option<u64>,
     /// Total size of the log records applied since this controller started, bytes.
     brought: u64,
     broken: FailureSignal,
@@ -71,8 +67,7 @@ impl fmt::Debug for MessageMachine {
 pub(super) fn checkpoint(applied: u64) -> Vec<u8> {
     let snapshot = pb::MessageLogSnapshot {
         format_version: FORMAT,
-        group: applied.to_string().into(),
-        payloads: Vec::new(),
+        applied,
     };
     snapshot.encode_to_vec()
 }
@@ -177,31 +172,10 @@ impl MessageMachine {
         }
         Ok(())
     }
-
-    /// Moves the messages of an earlier release's snapshot, which ends at `index`, to a database.
-    fn convert(&mut self, snapshot: &pb::MessageLogSnapshot, index: u64) -> io::Result<()> {
-        let messages: Vec<Message> = serde_json::from_slice(&snapshot.group)?;
-        let generation = self.state.generation.directory().create()?;
-        let mut state = DiskState::open(generation, &self.broken)?;
-        for message in messages {
-            let at = snapshot
-                .payloads
-                .binary_search_by_key(&message.number, |one| one.number);
-            let payload = at.map(|at| &snapshot.payloads[at].payload[..]);
-            state.group.insert(message, payload.unwrap_or_default());
-            state.group.store().complete(index);
-        }
-        state.group.store().complete(index);
-        let engine = state.group.store().flush();
-        engine
-            .ok_or_else(|| io::Error::other("the store has failed"))?
-            .sync()?;
-        self.advance_to(&mut state)
-    }
 }
 
 impl Machine for MessageMachine {
-    const LEVEL: u32 = PURGE_LEVEL;
+    const LEVEL: u32 = 1;
     const IS_ON_DISK: bool = true;
 
     fn apply(&mut self, index: u64, record: &[u8]) -> Vec<u8> {
@@ -244,30 +218,23 @@ impl Machine for MessageMachine {
     fn thaw(bytes: &[u8]) -> Result<StateInstaller<Self>, RestoreError> {
         let stored = pb::MessageLogSnapshot::decode(bytes);
         let stored = stored.map_err(|error| RestoreError(error.to_string()))?;
-        if ![FULL_FORMAT, FORMAT].contains(&stored.format_version) {
+        if stored.format_version != FORMAT {
             let found = stored.format_version;
             let text = format!("it has format {found}, this release knows {FORMAT}");
             return Err(RestoreError(text));
         }
-        let mut stored = Some(stored);
         Ok(Box::new(move |machine: &mut Self| {
-            machine.restoring = stored.take()
+            machine.restoring = Some(stored.applied);
         }))
     }
 
-    fn after_restore(&mut self, index: u64) -> Result<(), RestoreError> {
+    fn after_restore(&mut self) -> Result<(), RestoreError> {
         let failed = |error: io::Error| RestoreError(error.to_string());
-        let Some(snapshot) = self.restoring.take() else {
+        let Some(needed) = self.restoring.take() else {
             return Ok(());
         };
         let applied = self.state.applied();
-        if snapshot.format_version == FULL_FORMAT {
-            if applied < index {
-                self.convert(&snapshot, index).map_err(failed)?;
-            }
-        } else if !serde_json::from_slice::<u64>(&snapshot.group)
-            .is_ok_and(|needed| needed <= applied)
-        {
+        if applied < needed {
             return Err(RestoreError(format!(
                 "the store of messages has only the commands up to {applied}; move the data directory aside and let this controller rejoin under a new node id"
             )));
@@ -395,32 +362,14 @@ mod tests {
         drop(machine);
         let mut machine = open(dir.path());
         machine.restore(&snapshot).unwrap();
-        machine.after_restore(99).unwrap();
+        machine.after_restore().unwrap();
         assert!(machine.apply(1, b"not read").is_empty());
         assert!(machine.broken.borrow().is_none());
         assert_golden(&machine);
 
         let mut empty = open(&dir.path().join("lost"));
         empty.restore(&snapshot).unwrap();
-        assert!(empty.after_restore(99).is_err());
-    }
-
-    #[test]
-    fn a_snapshot_of_an_earlier_release_is_moved_to_disk() {
-        let dir = tempfile::tempdir().unwrap();
-        let snapshot = pb::MessageLogSnapshot {
-            format_version: FULL_FORMAT,
-            group: GOLDEN.into(),
-            payloads: vec![pb::MessagePayload {
-                number: 1,
-                payload: "payload of waits".into(),
-            }],
-        };
-        let mut machine = open(dir.path());
-        machine.restore(&snapshot.encode_to_vec()).unwrap();
-        machine.after_restore(99).unwrap();
-        drop(machine);
-        assert_golden(&open(dir.path()));
+        assert!(empty.after_restore().is_err());
     }
 
     #[test]

@@ -27,7 +27,6 @@ use tonic::{Request, Response, Status};
 
 use super::lease::LeaseQuery;
 use super::log::{MessageGroup, MessageLog};
-use super::machine::PURGE_LEVEL;
 use crate::api::control::is_from_controller;
 use crate::api::forward::{ControllerChannels, forwarded, is_forwarded};
 
@@ -369,12 +368,12 @@ impl MessageLogService {
     }
 
     /// Purges a long queue with one command. Returns false for a short queue, whose space is free
-    /// sooner if its messages are deleted, and while a controller cannot read that command.
+    /// sooner if its messages are deleted.
     async fn purge_at_once(&self, group: &MessageGroup, target: &Target) -> Result<bool, Status> {
         let depth = group
             .consensus
             .read(|machine| machine.group().depth(target));
-        if depth <= MESSAGE_CHANGES_MAX as u64 || group.consensus.level() < PURGE_LEVEL {
+        if depth <= MESSAGE_CHANGES_MAX as u64 {
             return Ok(false);
         }
         let target = target.clone();

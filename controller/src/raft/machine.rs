@@ -59,8 +59,8 @@ pub trait Machine: Sized + Send + Sync + 'static {
         Ok(())
     }
 
-    /// Runs after a snapshot that ends at `index` was swapped in. An error stops the node.
-    fn after_restore(&mut self, _index: u64) -> Result<(), RestoreError> {
+    /// Runs after a snapshot was swapped in. An error stops the node.
+    fn after_restore(&mut self) -> Result<(), RestoreError> {
         Ok(())
     }
 

@@ -52,7 +52,7 @@ impl<M: Machine> StateMachine<M> {
     ) -> Result<(), RestoreError> {
         self.cell.write(|machine| {
             state(machine);
-            machine.after_restore(meta.last_log_id.map_or(0, |last| last.index))
+            machine.after_restore()
         })?;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();

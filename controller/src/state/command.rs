@@ -20,11 +20,7 @@ use hearth_core::store::Transaction;
 use serde::{Deserialize, Serialize};
 
 /// The newest command level (version of the command set) that this release can read.
-pub const LEVEL: u32 = 4;
-/// The level from which the operator decides what a node's certificate is good for.
-const NODE_AUTHORIZATION_LEVEL: u32 = 4;
-/// The level from which a version with SnapStart waits for its snapshot.
-pub(super) const SNAP_START_LEVEL: u32 = 3;
+pub const LEVEL: u32 = 1;
 /// The level of the first release. Every controller can read its commands.
 pub const FIRST_LEVEL: u32 = 1;
 
@@ -309,13 +305,6 @@ impl Command {
             | Self::ThenPublish { first, .. }
             | Self::WithDocuments { first, .. } => first.since_level(),
             Self::RaiseLevel { level } => *level,
-            // Earlier releases would ignore the quota in an account's record.
-            Self::Transact { transaction } if super::accounts::changes_record(transaction) => 2,
-            Self::SettleVersion { .. } => SNAP_START_LEVEL,
-            Self::SetRevoked { .. } | Self::ApproveLabels { .. } => NODE_AUTHORIZATION_LEVEL,
-            Self::CreateJoinToken { machine_roles, .. } if !machine_roles.is_empty() => {
-                NODE_AUTHORIZATION_LEVEL
-            }
             _ => FIRST_LEVEL,
         }
     }

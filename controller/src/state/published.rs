@@ -104,7 +104,7 @@ impl State {
             at,
         };
         let published = self.functions.edit(account, name, |function| {
-            publish(function, None, &stamp, self.level);
+            publish(function, None, &stamp);
             function.clone()
         });
         let function = published.ok_or_else(|| not_found(&self.region, account, name))?;
@@ -178,7 +178,7 @@ impl State {
                 let before = self.code_bytes(&function.account);
                 let after = before.saturating_add(function.latest.code.size_bytes);
                 self.limits.check_code(before, after)?;
-                publish(function, description.as_deref(), stamp, self.level);
+                publish(function, description.as_deref(), stamp);
                 stamp
                     .latest_revision_id
                     .clone_into(&mut function.latest.revision_id);
@@ -374,12 +374,7 @@ impl State {
 }
 
 /// Publishes `$LATEST` as the next version.
-fn publish(
-    function: &mut Function,
-    description: Option<&str>,
-    stamp: &VersionStamp<'_>,
-    level: u32,
-) {
+fn publish(function: &mut Function, description: Option<&str>, stamp: &VersionStamp<'_>) {
     let state = match (&function.state, &function.update) {
         (FunctionState::Active, UpdateStatus::InProgress) => FunctionState::Pending,
         // After a failed update, `$LATEST` stays active by serving its previous code. The new
@@ -407,7 +402,7 @@ fn publish(
         state,
         scaling: None,
     };
-    snap_start::on_publish(&mut version, level);
+    snap_start::on_publish(&mut version);
     function.versions.insert(number, version);
     function.changed = stamp.index;
 }

@@ -3,19 +3,18 @@
 use hearth_core::function::{Function, FunctionVersion, State as FunctionState};
 use hearth_core::versions::PublishedVersion;
 
-use super::command::{Command, SNAP_START_LEVEL, SettleOutcome};
+use super::command::{Command, SettleOutcome};
 use super::{ApplyOutcome, State, changed, done};
 
 /// The key of `FunctionConfig::kept` that marks a version for workers and for the Lambda API. Its
-/// value is the reason why the version has no snapshot, or empty. Versions that earlier releases
-/// published lack it, and keep their behaviour.
+/// value is the reason why the version has no snapshot, or empty.
 const FALLBACK: &str = "SnapStartFallback";
 
 /// Marks a new version, if its configuration asks for SnapStart.
-pub(super) fn on_publish(version: &mut PublishedVersion, level: u32) {
+pub(super) fn on_publish(version: &mut PublishedVersion) {
     let kept = &mut version.snapshot.config.kept;
     let setting = kept.get("SnapStart");
-    if level >= SNAP_START_LEVEL && setting.is_some_and(|json| json.contains("PublishedVersions")) {
+    if setting.is_some_and(|json| json.contains("PublishedVersions")) {
         kept.insert(FALLBACK.to_owned(), String::new());
         if version.state == FunctionState::Active {
             version.state = FunctionState::Pending;

@@ -249,7 +249,7 @@ fn the_number_of_groups_stays() {
     }
 }
 
-/// A cluster of an earlier release has four groups, and no setting that says so.
+/// The cluster has four groups, and the new controller has no setting that says so.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_controller_that_joins_adopts_the_number_of_groups() {
     let mut cluster = Cluster::start_with(3, |options| {

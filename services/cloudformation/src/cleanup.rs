@@ -1,7 +1,7 @@
 //! The last phase of an operation: the deletion of replaced resources, and of those that the
 //! template no longer has.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 use futures::StreamExt as _;
@@ -12,9 +12,7 @@ use serde_json::Map;
 
 use crate::documents::{OperationKind, PhysicalResource, Resource};
 use crate::run::{CONCURRENT_MAX, Failures, OperationRun, Step, reason};
-use crate::scope::TemplateScope;
 use crate::steps::{Removal, removable};
-use crate::template::Template;
 use crate::{nested, ownership};
 
 impl OperationRun<'_> {
@@ -25,7 +23,6 @@ impl OperationRun<'_> {
             Ok(dependencies) => dependencies.into_keys().collect(),
             Err(error) => return Ok(vec![(String::new(), reason(error))]),
         };
-        self.refresh_policies(&retained).await?;
         for id in self.live(nested::TYPE, &retained).iter().map(|one| &one.id) {
             nested::clean_up(self.cx, id).await?;
         }
@@ -109,37 +106,6 @@ impl OperationRun<'_> {
             failures.extend(failure.map(|reason| (name, reason)));
         }
         Ok(failures)
-    }
-
-    /// Re-evaluates the conditional deletion policies of the resources that leave the stack. The
-    /// stored values cannot be trusted, because earlier releases stored `Delete` for every
-    /// conditional policy.
-    async fn refresh_policies(&self, retained: &BTreeSet<String>) -> Result<(), Error> {
-        if self.operation.is_rollback || self.resources().keys().all(|name| retained.contains(name))
-        {
-            return Ok(());
-        }
-        let definition = &self.stack.current;
-        let template = Template::from_definition(self.cx, self.stack, definition).await?;
-        let physical = BTreeMap::new();
-        let scope = TemplateScope {
-            template: &template,
-            definition,
-            ..self.scope(&physical, false)
-        };
-        for declared in template
-            .resources()
-            .filter(|one| !retained.contains(one.name))
-        {
-            let policy = declared.policy("DeletionPolicy", &scope);
-            if let Some(resource) = self.resources().get_mut(declared.name)
-                && resource.on_delete == "Delete"
-                && let Ok(policy) = policy
-            {
-                resource.on_delete = policy;
-            }
-        }
-        Ok(())
     }
 
     /// Returns the physical resources of a type that stay in the stack.

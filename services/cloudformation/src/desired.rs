@@ -23,8 +23,8 @@ impl OperationRun<'_> {
             Value::Object(properties) => properties,
             _ => Map::new(),
         };
-        // Validate only new and changed properties, because an earlier release may have accepted
-        // existing ones that are now invalid.
+        // Validate only new and changed properties, because an import or an upgrade of the
+        // schemas may have left existing ones that are invalid.
         let is_checked = |name: &str| match &change.planned_action {
             _ if self.operation.is_rollback => false,
             ResourceAction::Update(changed) => changed.contains(name),

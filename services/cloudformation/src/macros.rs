@@ -33,9 +33,7 @@ const DEPTH_MAX: usize = 50;
 struct Macro {
     /// The function's name or ARN.
     function: String,
-    /// The resource that defines this macro: its stack's id and its logical id. Empty in documents
-    /// written by earlier releases.
-    #[serde(default)]
+    /// The resource that defines this macro: its stack's id and its logical id.
     owner: String,
 }
 
@@ -75,10 +73,7 @@ pub(crate) async fn create(job: &ResourceJob<'_>) -> Result<PhysicalResource, Ca
     let mut plan = job.cx.plan();
     match job.cx.get::<Macro>(&name).await? {
         None => plan.create(new)?,
-        Some(found)
-            if found.value.owner == value.owner
-                || (found.value.owner.is_empty() && job.id() == name) =>
-        {
+        Some(found) if found.value.owner == value.owner => {
             plan.unchanged(&found);
             plan.write(new)?;
         }
@@ -95,8 +90,7 @@ pub(crate) async fn create(job: &ResourceJob<'_>) -> Result<PhysicalResource, Ca
 
 pub(crate) async fn delete(job: &ResourceJob<'_>) -> Result<(), CallError> {
     let found = job.cx.get::<Macro>(job.id()).await?;
-    let is_own = |owned_by: &str| owned_by.is_empty() || owned_by == owner(job);
-    if let Some(found) = found.filter(|found| is_own(&found.value.owner)) {
+    if let Some(found) = found.filter(|found| found.value.owner == owner(job)) {
         let mut plan = job.cx.plan();
         plan.delete(&found);
         job.cx.commit(plan).await?;

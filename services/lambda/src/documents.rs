@@ -97,10 +97,10 @@ pub(super) fn qualified_document(
     let is_ready = published.state == State::Active;
     if let Some(snap_start) = document.snap_start.as_mut().filter(|_| is_ready)
         && snap_start.apply_on.as_deref() == Some("PublishedVersions")
-    {
         // The controllers write this key (controller/src/state/snap_start.rs).
-        let fallback = published.snapshot.config.kept.get("SnapStartFallback");
-        match fallback.map_or("an earlier release of Hearth published it", String::as_str) {
+        && let Some(fallback) = published.snapshot.config.kept.get("SnapStartFallback")
+    {
+        match fallback.as_str() {
             "" => snap_start.optimization_status = Some("On".to_owned()),
             reason => {
                 document.state_reason =

@@ -106,11 +106,6 @@ fn group_resource(job: &ResourceJob<'_>, name: String) -> PhysicalResource {
 /// Deletes a resource of a log group.
 async fn remove(job: &ResourceJob<'_>, operation: &str, member: &str) -> Result<(), CallError> {
     let group = job.handle("LogGroupName");
-    if group.is_null() {
-        // An earlier release of Hearth created this resource without storing its log group's name,
-        // so it cannot be deleted here. It is deleted together with its log group.
-        return Ok(());
-    }
     let mut input = Map::new();
     input.insert("logGroupName".to_owned(), group);
     input.insert(member.to_owned(), job.id().into());

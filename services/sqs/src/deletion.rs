@@ -29,8 +29,7 @@ const RECEIVER: &str = "deleted:";
 /// The tombstone of a deleted queue. Its document has the queue's name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct QueueTombstone {
-    /// The id of the queue. Empty in the tombstones of earlier releases.
-    #[serde(default)]
+    /// The id of the queue.
     id: String,
     /// The time of the deletion, in milliseconds since 1970.
     at_ms: u64,

@@ -391,10 +391,7 @@ fn index_changes(
                 "AttributeDefinitions": desired["AttributeDefinitions"],
                 "GlobalSecondaryIndexUpdates": [{ "Create": new }],
             })),
-            // During a rollback a changed index layout is ignored, because an earlier Hearth
-            // release accepted such changes without applying them, and the rollback must still
-            // succeed.
-            Some(old) if layout(old) == layout(new) || job.stack.is_rollback => {}
+            Some(old) if layout(old) == layout(new) => {}
             Some(_) => {
                 let text = "Cannot update GSI's properties other than Provisioned Throughput and Contributor Insights Specification. You can create a new GSI with a different name.";
                 return Err(CallError::new("InvalidRequest", text, 400));

@@ -398,7 +398,7 @@ mod tests {
 
     #[test]
     fn every_truncation_and_every_changed_byte_is_detected() {
-        let whole = backup_of(&[&REQUIRED[..], &["s3/objects/a.sealed"]].concat());
+        let whole = backup_of(&[&REQUIRED[..], &["s3/objects/a"]].concat());
         let summary = read(&whole[..], None).unwrap();
         assert_eq!((summary.objects, summary.bytes), (1, 35));
         for at in 0..whole.len() {

@@ -116,7 +116,7 @@ def test_gateways_share_the_data_and_survive_a_crash_of_the_node(cluster):
     kinesis.put_record(StreamName="seen", PartitionKey="k", Data=b"before")
     until(lambda: s3.head_object(Bucket="seen", Key="before"), "the function gets a record")
     files = [file for file in cluster.storage.data_dir.rglob("*") if file.is_file()]
-    assert any(file.suffix == ".sealed" for file in files)
+    assert any(file.parent.name == "objects" for file in files)
     assert not any(b"plain text" in file.read_bytes() for file in files)
 
     cluster.storage.stop(signal.SIGKILL)

@@ -551,7 +551,6 @@ fn rename_to_free(tree: &Path, name: &Path) -> nix::Result<()> {
 }
 
 /// Splits a tree's directory name into its cache key and its numeric suffix, which is 0 if absent.
-/// Most names have no suffix, and early Hearth releases recognize only those.
 fn key_and_number(name: &str) -> Option<(&str, u64)> {
     let (key, number) = name.split_once('.').unwrap_or((name, "0"));
     Some((key, number.parse().ok()?))
@@ -650,8 +649,6 @@ mod tests {
         assert_eq!(fs::read(new.path.join("app.py")).unwrap(), [1; 1_000]);
     }
 
-    /// A tree's name gets a numeric suffix only when necessary, because an operator may downgrade
-    /// to an early release that does not recognize such names.
     #[tokio::test]
     async fn a_tree_is_named_by_its_key_alone_unless_that_name_is_taken() {
         let fixture = Fixture::new(&[package(1)]);
@@ -676,12 +673,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_start_takes_names_of_earlier_releases_and_one_tree_of_each() {
+    async fn a_start_reuses_one_tree_of_each_package() {
         let fixture = Fixture::new(&[package(1)]);
         let code = code_of(&package(1));
         let dir = fixture.dir.path().join("code");
-        // The first name is from an earlier release. The second is from an evicted tree that still
-        // existed when the process exited.
+        // One of the trees was evicted, and still existed
+        // when the process exited.
         for name in [code.digest.to_string(), format!("{}.7", code.digest)] {
             fs::create_dir_all(dir.join(&name)).unwrap();
             fs::write(dir.join(&name).join("app.py"), "x = 1").unwrap();

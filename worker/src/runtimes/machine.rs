@@ -14,8 +14,7 @@ pub(super) const NATIVE: &str = std::env::consts::ARCH;
 /// The name of the file in a pack that has the pack's architecture.
 pub(super) const PACK_FILE: &str = "architecture";
 
-/// Returns the architecture of a pack. `None`: the pack is from an early release, which did not
-/// record it.
+/// Returns the architecture of a pack. `None`: the pack does not record it.
 pub(super) fn pack_architecture(pack: &Path) -> Option<String> {
     let text = fs::read_to_string(pack.join(PACK_FILE)).ok()?;
     Some(text.trim().to_owned())

@@ -45,8 +45,7 @@ pub(crate) const MANIFEST: &str = "runtime.toml";
 const RENEWING_S: u64 = 300;
 
 /// The manifest of a pack, `runtime.toml`, which says how the runtime is started. Unknown keys,
-/// which later releases may add, are ignored. Early releases reject a pack with any unknown key, so
-/// data that no worker needs is kept in separate files.
+/// which later releases may add, are ignored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     /// The runtime's name in the Lambda API.

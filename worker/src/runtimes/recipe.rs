@@ -507,17 +507,6 @@ mod tests {
         }
     }
 
-    /// Workers from early releases reject a pack with an unknown key in its manifest.
-    #[test]
-    fn manifests_have_only_keys_that_every_release_knows() {
-        let known = "name recipe argv entry root code_target env stem compile";
-        let is_known = |key: &String| known.split(' ').any(|one| one == key);
-        for recipe in all() {
-            let manifest = table(&toml::to_string(&recipe.manifest()).unwrap()).unwrap();
-            assert!(manifest.keys().all(is_known), "{manifest}");
-        }
-    }
-
     #[test]
     fn a_recipe_that_extends_another_says_what_differs() {
         let text = "name='mine'\nextends='provided.al2023'\nabout='x'\n[env]\nA='1'\n";

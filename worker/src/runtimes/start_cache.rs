@@ -1,5 +1,5 @@
 //! A pack's configuration of start caches, which [`crate::pool::start_cache`] builds. It is a file
-//! in the pack's root, because early releases reject a manifest with an unknown key.
+//! in the pack's root.
 
 use std::collections::BTreeMap;
 use std::path::Path;

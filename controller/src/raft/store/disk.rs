@@ -128,8 +128,7 @@ impl LogDatabase {
         Ok((disk, recovered))
     }
 
-    /// Stores `new_disk` as the disk's id if it has none yet, as in logs written by earlier
-    /// releases.
+    /// Stores `new_disk` as the disk's id if it has none yet.
     fn ensure_disk_id(&self, new_disk: &str) -> Result<(), OpenError> {
         if self.engine.mark(KEY_DISK)?.is_none() {
             let mark = [(KEY_DISK, Some(new_disk.as_bytes()))];

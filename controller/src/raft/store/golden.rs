@@ -77,8 +77,7 @@ fn lines(dir: &Path) -> String {
     for tree in ["log", "meta"] {
         for item in &db.open_tree(tree).unwrap() {
             let (key, value) = item.unwrap();
-            // The golden file has no disk id, because the first release wrote none. Later releases
-            // add one when they open the log.
+            // The golden file has no disk id, which differs for each log.
             if key == KEY_DISK {
                 continue;
             }

@@ -424,30 +424,27 @@ fn a_silent_worker_keeps_its_share_for_the_longest_timeout() {
 }
 
 #[test]
-fn a_version_with_snap_start_waits_for_its_snapshot_once_all_controllers_know_that() {
-    for (level, waiting) in [(2, 0), (3, 1)] {
-        let mut log = TestState::new();
-        log.apply(&Command::RaiseLevel { level });
-        let mut first = Box::new(create("g"));
-        if let Command::CreateFunction { config, .. } = &mut *first {
-            let setting = r#"{"ApplyOn":"PublishedVersions"}"#;
-            config.kept.insert("SnapStart".into(), setting.into());
-        }
-        let revision_id = "r-published".into();
-        log.apply(&Command::ThenPublish { first, revision_id });
-        let generation = log.index;
-        log.apply(&settle("g", generation, SettleOutcome::Successful));
-        assert_eq!(log.state.functions.unsettled(9).count(), waiting);
-        let (_, effects) = log.apply(&Command::SettleVersion {
-            account: account(),
-            name: name("g"),
-            generation,
-            outcome: SettleOutcome::Successful,
-            fallback: String::new(),
-        });
-        assert_eq!(effects.len(), waiting);
-        assert_eq!(log.state.functions.unsettled(9).count(), 0);
-        let settled = log.state.functions.function(&account(), &name("g"));
-        assert_eq!(settled.unwrap().versions[&1].state, FunctionState::Active);
+fn a_version_with_snap_start_waits_for_its_snapshot() {
+    let mut log = TestState::new();
+    let mut first = Box::new(create("g"));
+    if let Command::CreateFunction { config, .. } = &mut *first {
+        let setting = r#"{"ApplyOn":"PublishedVersions"}"#;
+        config.kept.insert("SnapStart".into(), setting.into());
     }
+    let revision_id = "r-published".into();
+    log.apply(&Command::ThenPublish { first, revision_id });
+    let generation = log.index;
+    log.apply(&settle("g", generation, SettleOutcome::Successful));
+    assert_eq!(log.state.functions.unsettled(9).count(), 1);
+    let (_, effects) = log.apply(&Command::SettleVersion {
+        account: account(),
+        name: name("g"),
+        generation,
+        outcome: SettleOutcome::Successful,
+        fallback: String::new(),
+    });
+    assert_eq!(effects.len(), 1);
+    assert_eq!(log.state.functions.unsettled(9).count(), 0);
+    let settled = log.state.functions.function(&account(), &name("g"));
+    assert_eq!(settled.unwrap().versions[&1].state, FunctionState::Active);
 }

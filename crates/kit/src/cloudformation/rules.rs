@@ -160,7 +160,7 @@ impl ResourceType {
         let default = self.default(property);
         let exact = default.map(|value| digest(&value.to_string()));
         let loose = loose_digest(default.unwrap_or(&Value::Bool(false)));
-        // A loose digest may be missing, because resource records from earlier releases have none.
+        // Only properties that are immutable or cause a replacement have a loose digest.
         let of = |digests: &Digests| {
             if digests.contains_key(property) {
                 digests.get(&format!("/={property}")).cloned()
@@ -175,10 +175,7 @@ impl ResourceType {
     /// Returns the names of the properties that differ.
     pub fn changed(&self, old: &Digests, new: &Digests) -> BTreeSet<String> {
         let is_changed = |name: &&String| {
-            // Earlier releases included the stack's tags in the `Tags` digest of every type. Ignore
-            // that stale digest for types without tags.
-            let has_no_tags = !self.has_stack_tags() && !self.is_custom();
-            if name.starts_with('/') || *name == "Tags" && has_no_tags && !new.contains_key(*name) {
+            if name.starts_with('/') {
                 return false;
             }
             if self.is_replaced_by(name) || self.is_immutable(name) {
@@ -199,7 +196,6 @@ impl ResourceType {
     /// Whether this change of a property needs a new physical resource.
     pub fn needs_replacement(&self, property: &str, old: &Digests, new: &Digests) -> bool {
         let prefix = format!("/{property}.");
-        // Resource records from earlier releases have no digests of nested properties.
         let is_nested_change = |(path, digest): (&String, &String)| {
             path.starts_with(&prefix) && old.get(path).is_some_and(|old| old != digest)
         };

@@ -4,7 +4,6 @@ use futures::executor::block_on;
 use hearth_kit::Context;
 use serde_json::{Value, json};
 
-use crate::documents::Resource;
 use crate::functions::text;
 use crate::tests::{call, parameter, platform, settle};
 
@@ -125,9 +124,8 @@ fn a_rollback_deletes_new_resources_that_are_retained_except_on_create() {
     });
 }
 
-/// Earlier releases stored `Delete` for every conditional policy.
 #[test]
-fn a_conditional_policy_protects_a_resource_of_an_earlier_release() {
+fn a_conditional_policy_protects_a_resource() {
     block_on(async {
         let (_, cx) = platform();
         let mut resource = named("p", "v");
@@ -135,13 +133,6 @@ fn a_conditional_policy_protects_a_resource_of_an_earlier_release() {
         let conditions = json!({ "Prod": { "Fn::Equals": [1, 1] } });
         let template = json!({ "Conditions": conditions, "Resources": { "P": resource } });
         deploy(&cx, "s", &template).await;
-        let stack = crate::stacks::live(&cx, "s").await.unwrap();
-        let document = format!("{}/P", stack.unique());
-        let changed = cx.update::<Resource, _>(&document, |found| {
-            "Delete".clone_into(&mut found.value.on_delete);
-            Ok(())
-        });
-        changed.await.unwrap().unwrap();
         call(&cx, "DeleteStack", json!({ "StackName": "s" })).await;
         assert_eq!(settle(&cx, "s").await, "GONE");
         assert!(parameter(&cx, "p").await.is_some());

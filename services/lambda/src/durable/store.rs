@@ -39,8 +39,6 @@ const KEY_BYTES: usize = 32;
 #[derive(Debug, Serialize, Deserialize)]
 enum Page {
     Whole(Vec<Entry>),
-    /// A page in an unencrypted blob, as earlier releases wrote it.
-    Blob(Blob),
     /// A page in a blob that is encrypted with its own key. This is needed because documents are
     /// encrypted at rest, but blobs are not.
     Encrypted {
@@ -55,7 +53,7 @@ impl DocumentType for Page {
     fn blobs(&self) -> Vec<Blob> {
         match self {
             Self::Whole(_) => Vec::new(),
-            Self::Blob(blob) | Self::Encrypted { blob, .. } => vec![*blob],
+            Self::Encrypted { blob, .. } => vec![*blob],
         }
     }
 }
@@ -122,20 +120,14 @@ pub(super) async fn journal(cx: &Context, head: &ExecutionRecord) -> Result<Vec<
                 entries.extend(own);
                 continue;
             }
-            Page::Blob(blob) => (blob, None),
-            Page::Encrypted { blob, key } => (blob, Some(key)),
+            Page::Encrypted { blob, key } => (blob, key),
         };
         let blobs = &lambda(cx).code.blobs;
         let (content, _share) = blobs.get(&blob.digest, &memory).await.map_err(api_error)?;
-        let own: Result<Vec<Entry>, _> = match key {
-            None => serde_json::from_slice(&content),
-            Some(key) => {
-                let vault = Vault::new([&*key.0], "");
-                let plain = vault.open(Page::KIND, &String::from_utf8_lossy(&content));
-                let plain = plain.ok_or_else(|| ApiError::new(codes::SERVICE, UNREADABLE))?;
-                serde_json::from_slice(&plain)
-            }
-        };
+        let vault = Vault::new([&*key.0], "");
+        let plain = vault.open(Page::KIND, &String::from_utf8_lossy(&content));
+        let plain = plain.ok_or_else(|| ApiError::new(codes::SERVICE, UNREADABLE))?;
+        let own: Result<Vec<Entry>, _> = serde_json::from_slice(&plain);
         entries.extend(own.map_err(unreadable)?);
     }
     Ok(entries)

@@ -161,7 +161,7 @@ pub(super) fn secret_of_part(
 }
 
 /// The encryption of an object, as responses report it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct EncryptionInfo {
     pub(super) by_cluster: Option<ServerSideEncryption>,
     pub(super) kms_key: Option<String>,

@@ -20,8 +20,6 @@ const CHUNK_BYTES: usize = 64 << 10;
 const TAG_BYTES: usize = 16;
 /// The read size: several whole chunks.
 pub(super) const PIECE_BYTES: u64 = 4 * CHUNK_BYTES as u64;
-/// The file name suffix of encrypted files. Earlier releases wrote files without encryption.
-const SUFFIX: &str = ".sealed";
 /// The purpose string that is authenticated together with an encrypted file secret.
 const PURPOSE: &str = "secret of files in buckets";
 
@@ -75,12 +73,7 @@ impl FileSecret {
 
 /// Returns the name of a new encrypted file.
 pub(super) fn new_name(random: &SharedRandom) -> String {
-    format!("{}{SUFFIX}", random.uuid())
-}
-
-/// Whether a file is encrypted.
-pub(super) fn is_encrypted(file: &str) -> bool {
-    file.ends_with(SUFFIX)
+    random.uuid()
 }
 
 fn nonce(number: u64, is_last: bool) -> Nonce {
@@ -159,8 +152,7 @@ impl FileEncryptor {
 /// An open file of an object, from which plaintext can be read by range.
 pub(super) struct FileContent {
     file: File,
-    /// The key of an encrypted file.
-    key: Option<LessSafeKey>,
+    key: LessSafeKey,
     pub(super) size: u64,
 }
 
@@ -168,15 +160,11 @@ impl FileContent {
     pub(super) fn open(path: &Path, name: &str, secret: &FileSecret) -> io::Result<Self> {
         let file = File::open(path)?;
         let stored = file.metadata()?.len();
-        if !is_encrypted(name) {
-            let (key, size) = (None, stored);
-            return Ok(Self { file, key, size });
-        }
         let tags = stored.div_ceil((CHUNK_BYTES + TAG_BYTES) as u64) * TAG_BYTES as u64;
         let size = stored
             .checked_sub(tags)
             .ok_or_else(|| failed(Unspecified))?;
-        let key = Some(secret.key(name).map_err(failed)?);
+        let key = secret.key(name).map_err(failed)?;
         Ok(Self { file, key, size })
     }
 
@@ -186,11 +174,6 @@ impl FileContent {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         let wanted = length(end - start)?;
-        let Some(key) = &self.key else {
-            let mut content = vec![0; wanted];
-            self.file.read_exact_at(&mut content, start)?;
-            return Ok(content);
-        };
         let (chunk, stored) = (CHUNK_BYTES as u64, (CHUNK_BYTES + TAG_BYTES) as u64);
         let (first, behind) = (start / chunk, end.div_ceil(chunk));
         let all = self.size.div_ceil(chunk).max(1);
@@ -202,7 +185,7 @@ impl FileContent {
             (first..behind).zip(encrypted.chunks_mut(CHUNK_BYTES + TAG_BYTES))
         {
             let nonce = nonce(number, number + 1 == all);
-            let opened = key.open_in_place(nonce, Aad::empty(), encrypted);
+            let opened = self.key.open_in_place(nonce, Aad::empty(), encrypted);
             content.extend_from_slice(opened.map_err(failed)?);
         }
         content.drain(..length(start - first * chunk)?);
@@ -275,10 +258,7 @@ mod tests {
             assert!(file.read(0, file.size).is_err(), "{why}");
         }
         std::fs::write(&path, &stored).unwrap();
-        for (name, secret) in [
-            ("other.sealed", secret),
-            (name.as_str(), FileSecret::new(&random)),
-        ] {
+        for (name, secret) in [("other", secret), (name.as_str(), FileSecret::new(&random))] {
             let file = FileContent::open(&path, name, &secret).unwrap();
             assert!(file.read(0, 1).is_err());
         }

@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn files_are_encrypted_and_those_of_earlier_releases_are_read() {
+    async fn files_are_encrypted() {
         let dir = tempfile::tempdir().unwrap();
         let store = with_bucket(dir.path()).await;
         put(&store, "k", "a secret text").await.unwrap();
@@ -336,14 +336,6 @@ mod tests {
         let stored = std::fs::read(stored.unwrap().unwrap().path()).unwrap();
         assert!(!String::from_utf8_lossy(&stored).contains("secret"));
         assert_eq!(read(&store, "k").await, "a secret text");
-
-        std::fs::write(dir.path().join("objects/plain"), "an older text").unwrap();
-        let older = "UPDATE versions SET file = 'plain'";
-        let changed = store.run(move |_, tx, _| Ok(tx.execute(older, [])?));
-        assert_eq!(changed.await.unwrap(), 1);
-        let mut found = reading::get(&store, get_input("k")).await.unwrap().output;
-        assert_eq!(found.server_side_encryption.take(), None);
-        assert_eq!(text(found).await, "an older text");
     }
 
     #[tokio::test]

@@ -13,7 +13,7 @@ use s3s::dto::*;
 use s3s::{Body, S3Response, S3Result, s3_error};
 
 use super::customer_keys::{self, CustomerKey, EncryptionInfo, customer_key};
-use super::encryption::{self, FileContent, PIECE_BYTES};
+use super::encryption::{FileContent, PIECE_BYTES};
 use super::error::{self, StoreError};
 use super::objects::precondition_failed;
 use super::store::Store;
@@ -171,16 +171,10 @@ impl OpenedObject {
         StreamingBlob::from(Body::http_body_unsync(pieces))
     }
 
-    /// Returns the encryption of the object as responses report it. Files that earlier Hearth
-    /// releases wrote are not encrypted.
+    /// Returns the encryption of the object as responses report it.
     fn shown(&self) -> EncryptionInfo {
-        let file = self.version.file.as_deref().unwrap_or_default();
         let entry = &self.version.entry;
-        if encryption::is_encrypted(file) {
-            EncryptionInfo::new(entry.customer.as_ref(), &entry.attributes)
-        } else {
-            EncryptionInfo::default()
-        }
+        EncryptionInfo::new(entry.customer.as_ref(), &entry.attributes)
     }
 }
 

@@ -88,14 +88,6 @@ const COUNTED: [CountedTable<'static>; 4] = [
     },
 ];
 
-/// The current schema version. Each new version needs a migration that changes the tables.
-const SCHEMA_VERSION: i64 = 3;
-/// The migration from the first schema.
-const SECOND_SCHEMA: &str = "ALTER TABLE parts ADD COLUMN sum TEXT;";
-/// The migration from the second schema.
-const THIRD_SCHEMA: &str = "ALTER TABLE versions ADD COLUMN parts TEXT;
-ALTER TABLE uploads ADD COLUMN is_late INTEGER NOT NULL DEFAULT 0;";
-
 /// The bucket name and setting name under which the file encryption secret is stored. No real
 /// bucket has the empty name, so it cannot collide.
 const SECRET: (&str, &str) = ("", "secret");
@@ -161,22 +153,10 @@ impl Store {
     ) -> Result<Self, StoreError> {
         std::fs::create_dir_all(dir)?;
         let mut index = usage::open(&dir.join(INDEX))?;
-        let found: i64 = index.pragma_query_value(None, "user_version", |row| row.get(0))?;
-        if found > SCHEMA_VERSION {
-            let text = format!("the buckets were written by a newer release (schema {found})");
-            return Err(std::io::Error::other(text).into());
-        }
         let tx = index.transaction()?;
-        if found == 1 {
-            tx.execute_batch(SECOND_SCHEMA)?;
-        }
-        if found == 1 || found == 2 {
-            tx.execute_batch(THIRD_SCHEMA)?;
-        }
         tx.execute_batch(SCHEMA)?;
         COUNTED.iter().try_for_each(|table| table.count(&tx))?;
         let secret = secret(&tx, vault, node_env)?;
-        tx.pragma_update(None, "user_version", SCHEMA_VERSION)?;
         tx.commit()?;
         space.settle(SERVICE, &index);
         let known: HashSet<String> = {

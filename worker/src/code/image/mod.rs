@@ -343,8 +343,7 @@ pub(super) fn key_from_dir_name(name: &str) -> Option<Digest> {
 }
 
 /// Opens an image that an earlier process left in the cache, if it is complete. `find` returns
-/// layers by their keys. Missing root files are added, because the image may come from an earlier
-/// Hearth release whose sandboxes needed fewer of them.
+/// layers by their keys.
 pub(super) fn reopen(
     path: PathBuf,
     find: impl Fn(Digest) -> Option<Arc<CodeDir>>,
@@ -356,7 +355,6 @@ pub(super) fn reopen(
         .iter()
         .map(|diff_id| find(layer_key(&file.account, *diff_id)));
     let layers = layers.collect::<Option<Vec<_>>>()?;
-    root::add_missing_files(&path.join(ROOT)).ok()?;
     let size = TreeSize::measure_exclusive(&path).ok()?;
     Some(CodeDir {
         _parts: layers,
@@ -539,9 +537,6 @@ mod tests {
             (1_000_305..1_200_000).contains(&bytes),
             "{bytes} bytes: each file counts once"
         );
-        // Simulate an image from an earlier release, which had no `run` directory because its
-        // functions had no identity tokens.
-        fs::remove_dir_all(first.root().join("run")).unwrap();
         drop((first, second, store));
         let (store, registry) = fixture.open(1 << 22);
         assert_eq!(store.state().bytes, bytes, "a restart counts as before");

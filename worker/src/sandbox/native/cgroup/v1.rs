@@ -28,9 +28,6 @@ pub(super) struct HierarchyV1 {
     /// a worker that is the first process of a container: when it is killed, it waits for all other
     /// processes of the container, and no process is left to thaw the frozen ones.
     unified: Option<HierarchyV2>,
-    /// The directory with the v1 freezer cgroups that earlier Hearth releases created, if there is
-    /// one.
-    old_freezer: Option<PathBuf>,
 }
 
 impl HierarchyV1 {
@@ -48,35 +45,18 @@ impl HierarchyV1 {
             Ok::<_, String>(base)
         };
         let mounted = unified.and_then(|root| HierarchyV2::without_limits(root, below).ok());
-        let old_freezer = mounts.get("freezer").map(|root| root.join(below));
         Ok(Self {
             memory: base("memory")?,
             cpu: base("cpu")?,
             accounting: mounts.get("cpuacct").cloned(),
             pids: base("pids")?,
             unified: mounted.or_else(|| HierarchyV2::mount(below).ok()),
-            old_freezer: old_freezer.filter(|base| base.is_dir()),
         })
     }
 
     /// Returns the directories without duplicates, because controllers can be mounted together.
     fn bases(&self) -> BTreeSet<&PathBuf> {
-        let limits = [&self.memory, &self.cpu, &self.pids];
-        limits.into_iter().chain(&self.old_freezer).collect()
-    }
-
-    /// Thaws the processes that an earlier Hearth release froze with the v1 freezer, because they
-    /// cannot be killed while frozen.
-    fn thaw_old(&self) -> io::Result<()> {
-        let Some(base) = &self.old_freezer else {
-            return Ok(());
-        };
-        for path in groups_in(base)? {
-            if path.join("freezer.state").exists() {
-                write(&path, "freezer.state", "THAWED")?;
-            }
-        }
-        Ok(())
+        BTreeSet::from([&self.memory, &self.cpu, &self.pids])
     }
 }
 
@@ -108,7 +88,6 @@ impl CgroupHierarchy for HierarchyV1 {
             // processes are frozen or forking.
             unified.sweep()?;
         }
-        self.thaw_old()?;
         for base in self.bases() {
             let left = groups_in(base)?;
             for path in &left {
