@@ -96,7 +96,6 @@ pub struct FunctionConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed_environment: Option<String>,
     /// How the code is packaged.
-    #[serde(default)]
     pub package_type: PackageType,
     /// Instruction sets (`x86_64`).
     pub architectures: Vec<String>,

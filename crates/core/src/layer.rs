@@ -122,7 +122,6 @@ pub struct LayerVersion {
     /// Time of the publication.
     pub created: UnixMs,
     /// The resource policy that lets other accounts use this layer version.
-    #[serde(default)]
     pub policy: LayerPolicy,
 }
 

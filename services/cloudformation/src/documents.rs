@@ -60,7 +60,6 @@ pub(crate) struct CloudControlRequest {
     /// The identifier of the resource. A new resource gets it on completion.
     pub(crate) identifier: String,
     /// The digest of the request, so that the same token cannot be reused for a different request.
-    #[serde(default)]
     pub(crate) digest: String,
     pub(crate) is_cancelled: bool,
     /// The reason for the first failure.
@@ -136,28 +135,20 @@ pub(crate) struct Operation {
     /// The definition that the stack will have when the operation succeeds.
     pub(crate) target: StackDefinition,
     /// Whether the stack is rolling back to its current definition.
-    #[serde(default)]
     pub(crate) is_rollback: bool,
-    #[serde(default)]
     pub(crate) is_cancelled: bool,
-    #[serde(default)]
     pub(crate) disable_rollback: bool,
     /// ARN of the role or user that requested the operation. Empty for the account itself.
-    #[serde(default)]
     pub(crate) caller: String,
     /// The tags and the source identity of the caller's session.
-    #[serde(default)]
     pub(crate) session: SessionAttributes,
     /// The logical ids of the resources that the operation must leave unchanged or must not delete.
-    #[serde(default)]
     pub(crate) skipped: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) token: Option<String>,
     /// The gateway that runs the operation. Empty if there is none yet.
-    #[serde(default)]
     pub(crate) owner: String,
     /// A heartbeat counter that the owner increments every few seconds.
-    #[serde(default)]
     pub(crate) beat: u64,
     pub(crate) started_ms: u64,
 }
@@ -166,7 +157,6 @@ pub(crate) struct Operation {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Output {
     pub(crate) name: String,
-    #[serde(default)]
     pub(crate) value: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) description: Option<String>,
@@ -250,9 +240,7 @@ pub(crate) struct Resource {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) depends_on: Vec<String>,
     /// The deletion policy: `Delete` or `Retain`.
-    #[serde(default)]
     pub(crate) on_delete: String,
-    #[serde(default)]
     pub(crate) on_replace: String,
     /// A random string for names and idempotency. Each new physical resource has its own.
     pub(crate) token: String,
@@ -275,7 +263,6 @@ pub(crate) struct Event {
     pub(crate) id: String,
     pub(crate) resource: String,
     pub(crate) kind: String,
-    #[serde(default)]
     pub(crate) physical_id: String,
     pub(crate) status: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]

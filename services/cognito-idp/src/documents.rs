@@ -209,9 +209,7 @@ pub(crate) struct User {
     /// Whether signing in requires a code from an authenticator app as the second factor.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_mfa: bool,
-    #[serde(default)]
     pub(crate) ended: RevokedSessions,
-    #[serde(default)]
     pub(crate) failures: FailedAttempts,
 }
 
@@ -235,7 +233,6 @@ impl User {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct RevokedSessions {
     /// All sessions that started up to this time are revoked.
-    #[serde(default)]
     pub(crate) until_ms: u64,
     /// Individually revoked sessions.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -245,9 +242,7 @@ pub(crate) struct RevokedSessions {
 /// A record of a user's wrong passwords and codes since the last correct one.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct FailedAttempts {
-    #[serde(default)]
     pub(crate) count: u32,
-    #[serde(default)]
     pub(crate) last_ms: u64,
 }
 
@@ -306,7 +301,6 @@ pub(crate) struct VerificationCode {
     pub(crate) text: String,
     pub(crate) until_ms: u64,
     /// The number of consecutive codes sent to the user for this purpose, including this code.
-    #[serde(default)]
     pub(crate) sent: u32,
 }
 

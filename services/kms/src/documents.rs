@@ -33,7 +33,6 @@ pub(crate) struct Key {
     pub(crate) deletion_ms: Option<u64>,
     /// The policy as the user wrote it.
     pub(crate) policy: String,
-    #[serde(default)]
     pub(crate) rotation: Rotation,
     /// All key material, from the oldest to the newest.
     pub(crate) materials: Vec<KeyMaterial>,
@@ -56,7 +55,6 @@ pub(crate) struct Rotation {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) next_ms: Option<u64>,
     /// The number of on-demand rotations.
-    #[serde(default)]
     pub(crate) on_demand: u32,
 }
 

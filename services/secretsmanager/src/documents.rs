@@ -96,7 +96,6 @@ pub(crate) struct Rotation {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) retry_ms: Option<u64>,
     /// Whether the rotation in progress only tests the function.
-    #[serde(default)]
     pub(crate) is_test: bool,
 }
 

@@ -25,8 +25,7 @@ pub struct Session {
     pub account: String,
     /// The identity in the account that the session belongs to.
     pub whose: SessionOwner,
-    /// The start of the session, in milliseconds since 1970. 0 if the token does not have it.
-    #[serde(default)]
+    /// The start of the session, in milliseconds since 1970.
     pub issued_ms: u64,
     /// The end of the session, in milliseconds since 1970.
     pub expires_ms: u64,

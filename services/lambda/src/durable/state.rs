@@ -68,10 +68,8 @@ pub(super) struct OperationInfo {
     pub(super) sub_type: Option<String>,
     /// The duration of a wait, or the timeout of a callback or an execution, in seconds. 0 means no
     /// limit.
-    #[serde(default)]
     pub(super) seconds: u32,
     /// A callback's heartbeat timeout, in seconds. 0 means no limit.
-    #[serde(default)]
     pub(super) silence_s: u32,
     /// The function that a chained invocation is for.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -28,21 +28,16 @@ pub(super) struct Upload {
     #[serde(flatten)]
     pub(super) attributes: Attributes,
     /// The algorithm of the checksums that the client wants.
-    #[serde(default)]
     pub(super) algorithm: Option<String>,
     /// Whether the object gets a full-object checksum. Otherwise it gets a composite one, which is
     /// computed from the checksums of the parts.
-    #[serde(default)]
     pub(super) is_whole: bool,
-    #[serde(default)]
     pub(super) lock: Lock,
     /// The SSE-C data of the upload. If it is set, each part must be sent with the same
     /// customer-provided key.
-    #[serde(default)]
     pub(super) customer: Option<CustomerEncryption>,
     /// The file secret of an SSE-C upload, encrypted with the cluster's secret. This copy is needed
     /// because `CompleteMultipartUpload` is sent without the customer's key.
-    #[serde(default)]
     pub(super) secret: Option<String>,
 }
 
