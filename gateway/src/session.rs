@@ -16,7 +16,7 @@ pub(crate) fn caller(session: &Session, directory: &Directory) -> Option<Caller>
         let found = directory.find(&account, &key);
         found.filter(|record| record.entity.id == id)
     };
-    let identity = match &session.whose {
+    let identity = match &session.owner {
         SessionOwner::Root | SessionOwner::Console { user: None } => Identity::Root,
         SessionOwner::User { name, id }
         | SessionOwner::Console {
@@ -73,7 +73,7 @@ pub(crate) fn caller(session: &Session, directory: &Directory) -> Option<Caller>
         source: None,
         issued_ms: Some(session.issued_ms),
         lacks_mfa: matches!(
-            session.whose,
+            session.owner,
             SessionOwner::Root | SessionOwner::User { .. }
         ),
         root_key_id: session.root_key_id.clone(),

@@ -170,8 +170,8 @@ impl Operations {
                 first: Box::new(self.command(&first)?),
                 transaction,
             }),
-            ControlRequest::PlaceFunctions { account, place } => {
-                Some(Command::PlaceFunctions { account, place })
+            ControlRequest::PlaceFunctions { account, placement } => {
+                Some(Command::PlaceFunctions { account, placement })
             }
             ControlRequest::TagFunction {
                 account,

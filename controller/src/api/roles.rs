@@ -349,7 +349,7 @@ mod tests {
         let vault = Vault::new([key.as_str()], "c");
         let session = Session::open(&first.access_key_id, &first.session_token, &vault).unwrap();
         assert!(
-            matches!(&session.whose, SessionOwner::Role { name, session, .. } if name == "r" && session == "f")
+            matches!(&session.owner, SessionOwner::Role { name, session, .. } if name == "r" && session == "f")
         );
         assert_eq!(session.expires_ms, UNIX_MS + LIFE_MS);
         let claims = claims(&first.identity_token);

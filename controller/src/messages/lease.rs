@@ -237,9 +237,9 @@ impl Leases {
         self.consensus.read(|machine| {
             let group = machine.group();
             let chosen = order.choose(group, want, now);
-            let lost = chosen
-                .iter()
-                .filter(|m| m.terms.is_none() && matches!(m.phase, MessagePhase::Leased { .. }));
+            let lost = chosen.iter().filter(|m| {
+                m.queue_options.is_none() && matches!(m.phase, MessagePhase::Leased { .. })
+            });
             let lost = lost.count();
             if lost > 0 {
                 info!(
@@ -389,7 +389,7 @@ mod tests {
                 details: JsonBody::from_value(&()).unwrap(),
                 payload_bytes: 0,
                 due: UnixMs(1),
-                terms: None,
+                queue_options: None,
             },
             room: GroupCapacity {
                 messages: 1,

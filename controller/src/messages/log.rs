@@ -166,7 +166,7 @@ impl MessageLog {
         }
         let (bytes, limits) = (message.bytes(), self.limits());
         let capacity = limits.room(here, elsewhere, bytes);
-        let capacity = capacity.and_then(|capacity| match message.terms {
+        let capacity = capacity.and_then(|capacity| match message.queue_options {
             Some(_) => {
                 let fits = limits.check_queue(here + elsewhere, bytes);
                 fits.map(|()| capacity)

@@ -90,7 +90,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
                 .map_err(|_| invalid("details"))?,
             payload_bytes: u32::try_from(request_body.payload.len()).unwrap_or(u32::MAX),
             due: UnixMs(now.0.saturating_add(u64::from(request_body.delay_ms))),
-            terms: request_body.queue_options.map(|queue| {
+            queue_options: request_body.queue_options.map(|queue| {
                 QueueMessageOptions::new(
                     now,
                     queue.retention_ms,

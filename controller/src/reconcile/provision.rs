@@ -423,7 +423,7 @@ mod tests {
         // Keep only the commands that create the function `f`.
         commands.truncate(3);
         if let Command::CreateFunction { config, .. } = &mut commands[1] {
-            config.place = Some(Box::new(place(Labels::new())));
+            config.placement = Some(Box::new(place(Labels::new())));
         }
         commands.extend([
             change(VersionChange::Publish {
@@ -535,7 +535,7 @@ mod tests {
         assert_eq!((shrinks(&state), available(&state)), (vec![], 2));
         let changed = Command::PlaceFunctions {
             account: pool().account,
-            place: place(labels),
+            placement: place(labels),
         };
         state.apply(90, &changed);
         assert_eq!(available(&state), 0);

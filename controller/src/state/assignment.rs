@@ -87,7 +87,7 @@ impl Assignment {
             vpc.subnet_ids == spec.subnets && vpc.security_group_ids == spec.groups
         };
         function.account == spec.account
-            && VpcConfig::from_stored_fields(&version.config.kept).is_some_and(is_same)
+            && VpcConfig::from_stored_fields(&version.config.other_fields).is_some_and(is_same)
             && self.allows(function, version)
     }
 }
@@ -152,7 +152,7 @@ mod tests {
 
         let config = &mut function.latest.config;
         config.sealed_environment = Some("secret".to_owned());
-        config.place.as_mut().unwrap().selector.labels = in_zone("b").labels;
+        config.placement.as_mut().unwrap().selector.labels = in_zone("b").labels;
         let old = in_zone("a").view(&function).unwrap();
         assert_eq!(old.latest.config.sealed_environment, None);
         assert_eq!(old.latest.config.role, "");
@@ -175,7 +175,10 @@ mod tests {
         assert!(!in_zone("a").allows_code(&function, &version, digest));
 
         let vpc = r#"{"SubnetIds":["s"],"SecurityGroupIds":["g"]}"#.to_owned();
-        version.config.kept.insert(VpcConfig::MEMBER.into(), vpc);
+        version
+            .config
+            .other_fields
+            .insert(VpcConfig::MEMBER.into(), vpc);
         let spec = |group: &str| InterfaceSpec {
             account: function.account.clone(),
             id: "eni".to_owned(),

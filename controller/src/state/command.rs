@@ -254,7 +254,7 @@ pub enum Command {
         /// The owner.
         account: AccountId,
         /// The provider and its selector.
-        place: WorkerPlacement,
+        placement: WorkerPlacement,
     },
     /// Raises the cluster's command level. It is proposed once all controllers can read commands of
     /// the new level, and a node that cannot read them is never admitted afterwards.

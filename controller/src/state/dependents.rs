@@ -64,7 +64,7 @@ impl State {
         new: &WorkerPlacement,
     ) -> Vec<Effect> {
         let is_moved = |config: &FunctionConfig| {
-            let place = config.place.as_ref();
+            let place = config.placement.as_ref();
             place.is_some_and(|old| old.provider == new.provider && old.selector != new.selector)
         };
         let moved: Vec<FunctionName> = self
@@ -81,7 +81,7 @@ impl State {
                 let all = std::iter::once(&mut function.latest.config)
                     .chain(serving)
                     .chain(published.map(|v| &mut v.snapshot.config));
-                for place in all.filter_map(|config| config.place.as_mut()) {
+                for place in all.filter_map(|config| config.placement.as_mut()) {
                     if place.provider == new.provider {
                         place.selector.clone_from(&new.selector);
                     }

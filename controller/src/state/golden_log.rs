@@ -67,7 +67,7 @@ pub(crate) fn all_commands() -> Vec<Command> {
         },
         Command::PlaceFunctions {
             account: account(),
-            place: WorkerPlacement {
+            placement: WorkerPlacement {
                 provider: arn("p"),
                 selector: Selector::default(),
             },

@@ -152,8 +152,8 @@ impl State {
             Command::WithDocuments { first, transaction } => {
                 self.apply_with_documents(index, first, transaction)
             }
-            Command::PlaceFunctions { account, place } => {
-                let effects = self.place_functions(index, account, place);
+            Command::PlaceFunctions { account, placement } => {
+                let effects = self.place_functions(index, account, placement);
                 Ok((Reply::Done, effects))
             }
             Command::RegisterWorker {

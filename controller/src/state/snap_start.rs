@@ -6,13 +6,13 @@ use hearth_core::versions::PublishedVersion;
 use super::command::{Command, SettleOutcome};
 use super::{ApplyOutcome, State, changed, done};
 
-/// The key of `FunctionConfig::kept` that marks a version for workers and for the Lambda API. Its
+/// The key of `FunctionConfig::other_fields` that marks a version for workers and for the Lambda API. Its
 /// value is the reason why the version has no snapshot, or empty.
 const FALLBACK: &str = "SnapStartFallback";
 
 /// Marks a new version, if its configuration asks for SnapStart.
 pub(super) fn on_publish(version: &mut PublishedVersion) {
-    let kept = &mut version.snapshot.config.kept;
+    let kept = &mut version.snapshot.config.other_fields;
     let setting = kept.get("SnapStart");
     if setting.is_some_and(|json| json.contains("PublishedVersions")) {
         kept.insert(FALLBACK.to_owned(), String::new());
@@ -25,11 +25,12 @@ pub(super) fn on_publish(version: &mut PublishedVersion) {
 /// Whether a version with SnapStart has failed. Its init phase may succeed the next time.
 pub(super) fn has_failed(version: &PublishedVersion) -> bool {
     matches!(version.state, FunctionState::Failed(_))
-        && version.snapshot.config.kept.contains_key(FALLBACK)
+        && version.snapshot.config.other_fields.contains_key(FALLBACK)
 }
 
 pub(super) fn awaits_snapshot(version: &PublishedVersion) -> bool {
-    version.state == FunctionState::Pending && version.snapshot.config.kept.contains_key(FALLBACK)
+    version.state == FunctionState::Pending
+        && version.snapshot.config.other_fields.contains_key(FALLBACK)
 }
 
 /// Returns the versions that a worker must prepare now. A snapshot follows the creation or update
@@ -62,7 +63,7 @@ impl State {
                 SettleOutcome::Successful => FunctionState::Active,
                 SettleOutcome::Failed(reason) => FunctionState::Failed(reason.clone()),
             };
-            let kept = &mut version.snapshot.config.kept;
+            let kept = &mut version.snapshot.config.other_fields;
             kept.insert(FALLBACK.to_owned(), fallback.clone());
             function.changed = index;
             Some(function.clone())

@@ -71,7 +71,7 @@ impl Function {
     /// Returns the workers that may run a version: those of its capacity provider, of the
     /// architecture of its machine code, and of its account.
     pub fn placement(&self, version: &FunctionVersion) -> WorkerPlacement {
-        let provided = version.config.place.as_deref();
+        let provided = version.config.placement.as_deref();
         let is_fixed = provided.is_some_and(|place| !place.selector.architectures.is_empty());
         let code = required(&version.config, &version.code).filter(|_| !is_fixed);
         let architecture = code.map(|code| code.architecture.clone());

@@ -148,7 +148,7 @@ pub enum ControlRequest {
         /// The owner.
         account: AccountId,
         /// The provider and its selector.
-        place: WorkerPlacement,
+        placement: WorkerPlacement,
     },
     /// Lists the function versions that reference an ARN, such as that of a capacity provider. They
     /// are sorted by function, with `$LATEST` first. The reply is [`ControlReply::Dependents`].

@@ -111,11 +111,11 @@ pub struct FunctionConfig {
     /// `TenancyConfig` gives each tenant its own sandboxes. `VpcConfig` names the sandboxes'
     /// network. The other fields have no effect.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub kept: BTreeMap<String, String>,
+    pub other_fields: BTreeMap<String, String>,
     /// The workers that the function may run on, as a copy of its capacity provider's selector. The
     /// controllers update the copy when the provider changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub place: Option<Box<WorkerPlacement>>,
+    pub placement: Option<Box<WorkerPlacement>>,
 }
 
 impl FunctionConfig {
@@ -135,15 +135,15 @@ impl FunctionConfig {
             architectures: vec!["x86_64".into()],
             layers: Vec::new(),
             layer_contents: Vec::new(),
-            kept: BTreeMap::new(),
-            place: None,
+            other_fields: BTreeMap::new(),
+            placement: None,
         }
     }
 
     /// Returns the operator's substitute for the declared runtime, if one applied when the runtime
     /// was set.
     pub fn runtime_substitute(&self) -> Option<&str> {
-        let name = self.kept.get(RUNTIME_SUBSTITUTE)?;
+        let name = self.other_fields.get(RUNTIME_SUBSTITUTE)?;
         Some(name.trim_matches('"'))
     }
 
@@ -154,7 +154,7 @@ impl FunctionConfig {
 
     /// Returns the ARN of the capacity provider that the configuration references.
     pub fn provider(&self) -> Option<String> {
-        provider(&self.kept)
+        provider(&self.other_fields)
     }
 
     /// Returns the ARN of the dead-letter queue or topic for failed events. An empty ARN counts as
@@ -165,13 +165,13 @@ impl FunctionConfig {
         struct DeadLetterConfig {
             target_arn: Option<String>,
         }
-        let kept = self.kept.get("DeadLetterConfig")?;
-        let config: DeadLetterConfig = crate::json::from_str(kept).ok()?;
+        let text = self.other_fields.get("DeadLetterConfig")?;
+        let config: DeadLetterConfig = crate::json::from_str(text).ok()?;
         config.target_arn.filter(|arn| !arn.is_empty())
     }
 }
 
-/// The key of [`FunctionConfig::kept`] for the runtime that runs in place of the declared one.
+/// The key of [`FunctionConfig::other_fields`] for the runtime that runs in place of the declared one.
 pub const RUNTIME_SUBSTITUTE: &str = "RuntimeSubstitute";
 
 /// The message for callers of a function when the cluster does not have the key for its encrypted
@@ -211,13 +211,13 @@ pub struct ConfigPatch {
     /// The layers that replace the current ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub layers: Option<ReferencedLayers>,
-    /// The worker selector of the capacity provider, if `kept` names a provider. See
-    /// [`FunctionConfig::place`].
+    /// The worker selector of the capacity provider, if `other_fields` names a provider. See
+    /// [`FunctionConfig::placement`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub place: Option<Box<WorkerPlacement>>,
-    /// See [`FunctionConfig::kept`]. A field in the request replaces the current one.
+    pub placement: Option<Box<WorkerPlacement>>,
+    /// See [`FunctionConfig::other_fields`]. A field in the request replaces the current one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub kept: BTreeMap<String, String>,
+    pub other_fields: BTreeMap<String, String>,
 }
 
 /// Layer versions that a function references.
@@ -230,7 +230,7 @@ pub struct ReferencedLayers {
 }
 
 /// Returns the ARN of the capacity provider from the stored fields.
-fn provider(kept: &BTreeMap<String, String>) -> Option<String> {
+fn provider(other_fields: &BTreeMap<String, String>) -> Option<String> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct ProviderReference {
@@ -242,7 +242,7 @@ fn provider(kept: &BTreeMap<String, String>) -> Option<String> {
         lambda_managed_instances_capacity_provider_config: ProviderReference,
     }
     let config: CapacityProviderConfig =
-        crate::json::from_str(kept.get("CapacityProviderConfig")?).ok()?;
+        crate::json::from_str(other_fields.get("CapacityProviderConfig")?).ok()?;
     let named = config.lambda_managed_instances_capacity_provider_config;
     Some(named.capacity_provider_arn)
 }
@@ -250,7 +250,7 @@ fn provider(kept: &BTreeMap<String, String>) -> Option<String> {
 impl ConfigPatch {
     /// Returns the ARN of the capacity provider that the patch references.
     pub fn provider(&self) -> Option<String> {
-        provider(&self.kept)
+        provider(&self.other_fields)
     }
 
     /// Applies the patch's fields to `config`.
@@ -262,7 +262,7 @@ impl ConfigPatch {
         }
         if self.runtime.is_some() {
             config.runtime.clone_from(&self.runtime);
-            config.kept.remove(RUNTIME_SUBSTITUTE);
+            config.other_fields.remove(RUNTIME_SUBSTITUTE);
         }
         if self.handler.is_some() {
             config.handler.clone_from(&self.handler);
@@ -285,12 +285,14 @@ impl ConfigPatch {
             config.layers.clone_from(&layers.arns);
             config.layer_contents.clone_from(&layers.contents);
         }
-        if self.place.is_some() {
-            config.place.clone_from(&self.place);
+        if self.placement.is_some() {
+            config.placement.clone_from(&self.placement);
         }
-        config
-            .kept
-            .extend(self.kept.iter().map(|(k, v)| (k.clone(), v.clone())));
+        config.other_fields.extend(
+            self.other_fields
+                .iter()
+                .map(|(k, v)| (k.clone(), v.clone())),
+        );
     }
 }
 

@@ -73,7 +73,7 @@ impl fmt::Debug for TenantId {
 impl FunctionConfig {
     /// Whether each tenant of the function has its own sandboxes.
     pub fn isolates_tenants(&self) -> bool {
-        self.kept.contains_key(TENANCY_CONFIG)
+        self.other_fields.contains_key(TENANCY_CONFIG)
     }
 }
 
@@ -138,7 +138,9 @@ mod tests {
             |config: &FunctionConfig| check_shared(config.isolates_tenants(), "Function URL");
         assert_eq!(check(&config), Ok(()));
         let mode = r#"{"TenantIsolationMode":"PER_TENANT"}"#;
-        config.kept.insert(TENANCY_CONFIG.into(), mode.into());
+        config
+            .other_fields
+            .insert(TENANCY_CONFIG.into(), mode.into());
         assert_eq!(
             check(&config).unwrap_err().message,
             "Function URL is not supported for functions enabled with tenancy configuration."

@@ -258,14 +258,14 @@ impl FunctionVersion {
             + config.handler.as_ref().map_or(0, String::len)
             + config.environment.as_ref().map_or(0, map)
             + config.sealed_environment.as_ref().map_or(0, String::len)
-            + map(&config.kept)
+            + map(&config.other_fields)
             + layers
     }
 
     /// Returns the size in bytes of the data that is copied from other resources: the capacity
     /// provider's selector, the layers' archive references, and the signers of the code.
     fn copied_bytes(&self) -> usize {
-        let place = self.config.place.as_ref();
+        let place = self.config.placement.as_ref();
         let place = place.map_or(0, |place| {
             60 + place.provider.len() + place.selector.metadata_bytes()
         });
@@ -429,7 +429,7 @@ mod tests {
                     ..Selector::default()
                 };
                 let provider = "arn".into();
-                version.config.place = Some(Box::new(WorkerPlacement { provider, selector }));
+                version.config.placement = Some(Box::new(WorkerPlacement { provider, selector }));
             },
             |version| version.config.layer_contents = vec![version.code.clone(); 2],
             |version| version.code.signed = Some(Signature::By(vec!["a".repeat(200)])),
@@ -456,7 +456,7 @@ mod tests {
         config.handler = Some("a.b".into());
         config.environment = Some(map("K", "v"));
         config.sealed_environment = Some("xyz".into());
-        config.kept = map("A", "{}");
+        config.other_fields = map("A", "{}");
         config.layers = vec!["arn:l".into()];
         config.layer_contents = vec![version.code.clone()];
         let selector = Selector {
@@ -465,7 +465,7 @@ mod tests {
             ..Selector::default()
         };
         let provider = "arn:p".into();
-        config.place = Some(Box::new(WorkerPlacement { provider, selector }));
+        config.placement = Some(Box::new(WorkerPlacement { provider, selector }));
         assert_eq!(f.latest.metadata_bytes(), 604);
         assert_eq!(f.published_bytes(), 604 + 2 + 3 + 10 + 3 + 11 + 9);
         assert_eq!(f.copied_bytes(), (60 + 5 + 12 + 7) + (130 + 9) + 9);

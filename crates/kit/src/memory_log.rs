@@ -49,7 +49,7 @@ fn millis(time: std::time::Duration) -> u64 {
 impl InMemoryPlatform {
     fn keep(&self, message: OutgoingMessage, terms: Option<MessageOptions>) -> Result<SendReceipt> {
         let now = UnixMs(self.unix_ms());
-        let terms = terms.map(|terms| {
+        let queue_options = terms.map(|terms| {
             QueueMessageOptions::new(now, millis(terms.keep), terms.group, terms.unique)
         });
         let id = message.id.clone();
@@ -60,7 +60,7 @@ impl InMemoryPlatform {
                 details: message.details,
                 payload_bytes: u32::try_from(message.payload.len()).unwrap_or(u32::MAX),
                 due: UnixMs(now.0.saturating_add(millis(message.delay))),
-                terms,
+                queue_options,
             },
             room: GroupCapacity {
                 messages: u32::MAX,

@@ -40,7 +40,7 @@ impl Default for DurableLimits {
 impl DurableLimits {
     /// Returns the limits of a durable function. `None`: the function is not durable.
     pub(crate) fn from_config(config: &FunctionConfig) -> Option<Self> {
-        let sent = config.kept.get(DURABLE_CONFIG)?;
+        let sent = config.other_fields.get(DURABLE_CONFIG)?;
         Some(hearth_core::json::from_str(sent).unwrap_or_default())
     }
 }

@@ -60,6 +60,8 @@ pub(crate) struct CloudControlRequest {
     /// The identifier of the resource. A new resource gets it on completion.
     pub(crate) identifier: String,
     /// The digest of the request, so that the same token cannot be reused for a different request.
+    /// A secret member, so it is empty in the mirror.
+    #[serde(default)]
     pub(crate) digest: String,
     pub(crate) is_cancelled: bool,
     /// The reason for the first failure.
@@ -149,7 +151,7 @@ pub(crate) struct Operation {
     /// The gateway that runs the operation. Empty if there is none yet.
     pub(crate) owner: String,
     /// A heartbeat counter that the owner increments every few seconds.
-    pub(crate) beat: u64,
+    pub(crate) heartbeat: u64,
     pub(crate) started_ms: u64,
 }
 
@@ -157,6 +159,8 @@ pub(crate) struct Operation {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Output {
     pub(crate) name: String,
+    /// A secret member, so it is empty in the mirror.
+    #[serde(default)]
     pub(crate) value: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) description: Option<String>,

@@ -62,17 +62,19 @@ pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
                 else {
                     continue;
                 };
-                let looks = silent.entry(key.clone()).or_insert((operation.beat, 0));
-                *looks = if looks.0 == operation.beat {
+                let looks = silent
+                    .entry(key.clone())
+                    .or_insert((operation.heartbeat, 0));
+                *looks = if looks.0 == operation.heartbeat {
                     (looks.0, looks.1 + 1)
                 } else {
-                    (operation.beat, 0)
+                    (operation.heartbeat, 0)
                 };
                 if !operation.owner.is_empty() && looks.1 < SILENT_LOOKS {
                     continue;
                 }
                 let owned = cx.in_account(&key.0);
-                if claim_operation(&owned, &key.1, &operation.owner, operation.beat, &me)
+                if claim_operation(&owned, &key.1, &operation.owner, operation.heartbeat, &me)
                     .await
                     .unwrap_or(false)
                 {
@@ -103,10 +105,10 @@ async fn claim_operation(
         let Some(operation) = &mut found.value.operation else {
             return Ok(false);
         };
-        let is_free = operation.owner == seen_owner && operation.beat == seen_beat;
+        let is_free = operation.owner == seen_owner && operation.heartbeat == seen_beat;
         if is_free {
             me.clone_into(&mut operation.owner);
-            operation.beat += 1;
+            operation.heartbeat += 1;
         }
         Ok(is_free)
     });
@@ -136,7 +138,7 @@ async fn send_heartbeats(cx: &Context, name: &str, me: &str) {
         let beat = cx.update::<Stack, _>(name, |found| {
             let operation = found.value.operation.as_mut();
             let owned = operation.filter(|operation| operation.owner == me);
-            Ok(owned.map(|operation| operation.beat += 1).is_some())
+            Ok(owned.map(|operation| operation.heartbeat += 1).is_some())
         });
         if let Ok(None | Some(false)) = beat.await {
             return;

@@ -275,16 +275,16 @@ pub(crate) struct Grant {
     pub(crate) created_ms: u64,
     /// The account that created the grant.
     pub(crate) issuer: String,
-    pub(crate) terms: GrantTerms,
+    pub(crate) definition: GrantDefinition,
 }
 
 impl DocumentType for Grant {
     const KIND: &'static str = "kms/grant";
 }
 
-/// The terms of a grant: who may use the key, for which operations, and under which constraints.
+/// The definition of a grant: who may use the key, for which operations, and under which constraints.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct GrantTerms {
+pub(crate) struct GrantDefinition {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) name: Option<String>,
     /// The ARN of the principal that may use the key, or the name of a service.

@@ -12,7 +12,7 @@ use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_man
 use crate::access::RequiredPermission;
 use crate::address::KeyRef;
 use crate::ciphertext::EncryptionContext;
-use crate::documents::{Grant, GrantTerms, internal_error};
+use crate::documents::{Grant, GrantDefinition, internal_error};
 use crate::invalid;
 use crate::model::{
     CreateGrantRequest, CreateGrantResponse, GrantConstraints, GrantListEntry, ListGrantsRequest,
@@ -54,8 +54,8 @@ fn read_token(token: &str) -> Option<(String, String)> {
     Some((arn.to_owned(), grant_id.to_owned()))
 }
 
-/// Returns the terms that a request asks for.
-fn terms(input: CreateGrantRequest) -> Result<GrantTerms, Error> {
+/// Returns the definition that a request asks for.
+fn definition(input: CreateGrantRequest) -> Result<GrantDefinition, Error> {
     let one = |arn: Option<String>, service: Option<String>| match (arn, service) {
         (Some(_), Some(_)) => Err(invalid(
             "Specify a principal or a service principal, and not both.",
@@ -67,7 +67,7 @@ fn terms(input: CreateGrantRequest) -> Result<GrantTerms, Error> {
         (arn, service) => Ok(arn.or(service)),
     };
     let grantee = one(input.grantee_principal, input.grantee_service_principal)?;
-    Ok(GrantTerms {
+    Ok(GrantDefinition {
         name: input.name,
         grantee: grantee.ok_or_else(|| invalid("GranteePrincipal is required."))?,
         retiree: one(input.retiring_principal, input.retiring_service_principal)?,
@@ -76,26 +76,26 @@ fn terms(input: CreateGrantRequest) -> Result<GrantTerms, Error> {
     })
 }
 
-/// Returns the id of a new grant. A named grant's id is derived from its terms, so that a repeated
+/// Returns the id of a new grant. A named grant's id is derived from its definition, so that a repeated
 /// request finds the grant that the first one created.
-fn new_id(cx: &Context, key_id: &str, terms: &GrantTerms) -> Result<String, Error> {
-    if terms.name.is_none() {
+fn new_id(cx: &Context, key_id: &str, definition: &GrantDefinition) -> Result<String, Error> {
+    if definition.name.is_none() {
         return Ok(format!("{}{}", cx.uuid(), cx.uuid()).replace('-', ""));
     }
-    let text = serde_json::to_vec(&(key_id, terms));
+    let text = serde_json::to_vec(&(key_id, definition));
     let text = text.map_err(|_| internal_error("The grant cannot be written."))?;
     Ok(hex::encode(digest(&SHA256, &text)))
 }
 
-/// Creates a grant. A request with the name and terms of an existing grant returns that grant.
+/// Creates a grant. A request with the name and definition of an existing grant returns that grant.
 pub(crate) async fn create_grant(
     cx: &Context,
     input: CreateGrantRequest,
 ) -> Result<CreateGrantResponse, Error> {
     let address = KeyRef::resolve(cx, &input.key_id).await?;
     let (home, dry_run) = (&address.home, input.dry_run);
-    let terms = terms(input)?;
-    let grant_id = new_id(cx, &address.id, &terms)?;
+    let definition = definition(input)?;
+    let grant_id = new_id(cx, &address.id, &definition)?;
     let name = document(&address.id, &grant_id);
     let created = CreateGrantResponse {
         grant_token: Some(token(&address, &grant_id)),
@@ -112,7 +112,7 @@ pub(crate) async fn create_grant(
         let grant = Grant {
             created_ms: now_ms,
             issuer: cx.account().as_str().to_owned(),
-            terms: terms.clone(),
+            definition: definition.clone(),
         };
         let text = format!("You have reached the maximum number of grants ({GRANTS_MAX}).");
         let rejection = Error::new(codes::LIMIT_EXCEEDED, text);
@@ -136,20 +136,20 @@ fn entry(home: &Context, found: StoredDocument<Grant>) -> GrantListEntry {
     let (key_id, grant_id) = found.name.split_once('/').unwrap_or_default();
     let grant = found.value;
     let is_arn = |principal: &String| principal.starts_with("arn:");
-    let (grantee, retiree) = (Some(grant.terms.grantee), grant.terms.retiree);
+    let (grantee, retiree) = (Some(grant.definition.grantee), grant.definition.retiree);
     let issuer = grant.issuer;
     GrantListEntry {
         key_id: Some(home.arn("kms", &format!("key/{key_id}"))),
         grant_id: Some(grant_id.to_owned()),
-        name: Some(grant.terms.name.unwrap_or_default()),
+        name: Some(grant.definition.name.unwrap_or_default()),
         creation_date: Some(timestamp(grant.created_ms)),
         grantee_principal: grantee.clone().filter(is_arn),
         grantee_service_principal: grantee.filter(|one| !is_arn(one)),
         retiring_principal: retiree.clone().filter(is_arn),
         retiring_service_principal: retiree.filter(|one| !is_arn(one)),
         issuing_account: Some(format!("arn:aws:iam::{issuer}:root")),
-        operations: Some(grant.terms.operations),
-        constraints: grant.terms.constraints,
+        operations: Some(grant.definition.operations),
+        constraints: grant.definition.constraints,
     }
 }
 
@@ -183,7 +183,7 @@ pub(crate) async fn list_grants(
     }
     let grantee = input.grantee_principal.or(input.grantee_service_principal);
     let is_selected = |found: &StoredDocument<Grant>| {
-        let grant_grantee = &found.value.terms.grantee;
+        let grant_grantee = &found.value.definition.grantee;
         grantee
             .as_ref()
             .is_none_or(|requested| requested == grant_grantee)
@@ -208,7 +208,7 @@ pub(crate) async fn list_retirable_grants(
         .or(input.retiring_service_principal);
     let retiree = retiree.ok_or_else(|| invalid("RetiringPrincipal is required."))?;
     let is_selected =
-        |found: &StoredDocument<Grant>| found.value.terms.retiree.as_ref() == Some(&retiree);
+        |found: &StoredDocument<Grant>| found.value.definition.retiree.as_ref() == Some(&retiree);
     list(cx, "", input.marker, input.limit, is_selected).await
 }
 
@@ -280,7 +280,10 @@ fn holds(limits: &GrantConstraints, context: &EncryptionContext) -> bool {
 /// Whether the grant `parent` allows its grantee to create a grant with these operations and
 /// constraints. "The grantee principal can only create grants that allow some or all of the
 /// operations in the parent grant." The constraints "must be at least as strict".
-fn is_within(parent: &GrantTerms, (operations, limits): &(Vec<String>, GrantConstraints)) -> bool {
+fn is_within(
+    parent: &GrantDefinition,
+    (operations, limits): &(Vec<String>, GrantConstraints),
+) -> bool {
     let (whole, none) = (
         limits.encryption_context_equals.as_ref(),
         EncryptionContext::new(),
@@ -305,18 +308,18 @@ pub(crate) async fn with_grants(
     let operation = needed.action;
     let mut policy = policy.clone();
     let take = |found: StoredDocument<Grant>| {
-        let terms = found.value.terms;
-        let limits = terms.constraints.clone().unwrap_or_default();
+        let definition = found.value.definition;
+        let limits = definition.constraints.clone().unwrap_or_default();
         let is_held = match operation {
-            "CreateGrant" => is_within(&terms, &needed.made),
+            "CreateGrant" => is_within(&definition, &needed.made),
             _ => !WITH_CONTEXT.contains(&operation) || holds(&limits, &needed.pairs),
         };
-        let is_let = is_held && terms.operations.iter().any(|one| one == operation);
+        let is_let = is_held && definition.operations.iter().any(|one| one == operation);
         let is_retired = operation == "RetireGrant";
         // AWS on a grant's source ARN constraint: "It does not apply to RetireGrant operation."
         let source = limits.source_arn.filter(|_| !is_retired);
-        let grantee = Some(terms.grantee).filter(|_| is_let);
-        for principal in [grantee, terms.retiree.filter(|_| is_retired)] {
+        let grantee = Some(definition.grantee).filter(|_| is_let);
+        for principal in [grantee, definition.retiree.filter(|_| is_retired)] {
             let allowed = principal.map(|one| statement(one, operation, source.clone()));
             policy.statement.extend(allowed);
         }
@@ -374,7 +377,7 @@ mod tests {
             (source.clone(), "Decrypt", source, true),
         ] {
             let text = format!("{parent} {operation} {limits}");
-            let parent = GrantTerms {
+            let parent = GrantDefinition {
                 name: None,
                 grantee: String::new(),
                 retiree: None,

@@ -35,16 +35,16 @@ fn substitute<'a>(
     }
 }
 
-/// Records in `kept` which runtime runs in place of the one that a request sets.
+/// Records in `other_fields` which runtime runs in place of the one that a request sets.
 pub(crate) fn resolve_runtime(
     cx: &Context,
     function: &FunctionName,
     runtime: Option<&str>,
-    kept: &mut BTreeMap<String, String>,
+    other_fields: &mut BTreeMap<String, String>,
 ) -> Result<(), ApiError> {
     let runtime = runtime.unwrap_or_default();
     if let Some(substitute) = substitute(&lambda(cx).runtime_substitutes, runtime)? {
-        kept.insert(RUNTIME_SUBSTITUTE.to_owned(), json!(substitute).to_string());
+        other_fields.insert(RUNTIME_SUBSTITUTE.to_owned(), json!(substitute).to_string());
         let notice = format!("warning: {function} declares {runtime}, and runs on {substitute}");
         lambda(cx).notices.post(&notice);
     }

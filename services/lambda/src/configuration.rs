@@ -170,7 +170,7 @@ pub(super) fn from_create_request(
         "CapacityProviderConfig",
         input.capacity_provider_config.map(provider),
     );
-    config.kept = retained.0;
+    config.other_fields = retained.0;
     dependent_members::check(&config)?;
     Ok(config)
 }
@@ -229,8 +229,8 @@ pub(super) fn from_update_request(
             arns,
             contents: Vec::new(),
         }),
-        place: None,
-        kept: retained.0,
+        placement: None,
+        other_fields: retained.0,
     })
 }
 
@@ -436,8 +436,8 @@ mod tests {
             ..VpcConfig::default()
         });
         let config = from_create_request(input).unwrap();
-        assert_eq!(config.kept["TracingConfig"], r#"{"Mode":"Active"}"#);
-        assert!(config.kept["VpcConfig"].contains(r#""SubnetIds":["s"]"#));
+        assert_eq!(config.other_fields["TracingConfig"], r#"{"Mode":"Active"}"#);
+        assert!(config.other_fields["VpcConfig"].contains(r#""SubnetIds":["s"]"#));
         assert_eq!(
             (config.timeout_s, config.memory_mib, config.environment),
             (3, 128, None)
@@ -453,7 +453,7 @@ mod tests {
             }),
             ..Default::default()
         };
-        let retained = from_update_request(input).unwrap().kept;
+        let retained = from_update_request(input).unwrap().other_fields;
         let sent: VpcConfig = serde_json::from_str(&retained[VPC]).unwrap();
         assert_eq!(
             (sent.subnet_ids, sent.security_group_ids),
@@ -585,6 +585,6 @@ mod tests {
         assert_eq!(patch(None), ConfigPatch::default());
         let emptied = patch(Some(BTreeMap::new()));
         assert_eq!(emptied.environment, Some(BTreeMap::new()));
-        assert!(emptied.kept.contains_key(EMPTIED_ENVIRONMENT));
+        assert!(emptied.other_fields.contains_key(EMPTIED_ENVIRONMENT));
     }
 }

@@ -16,7 +16,9 @@ const LOGGING: &str = "LoggingConfig";
 /// Whether an update must be checked together with the function's current configuration.
 pub(super) fn needs_cross_check(patch: &ConfigPatch) -> bool {
     let members = [VPC, FILES, LOGGING];
-    members.iter().any(|name| patch.kept.contains_key(*name))
+    members
+        .iter()
+        .any(|name| patch.other_fields.contains_key(*name))
 }
 
 pub(super) fn wants_snapshots(request: Option<&SnapStart>) -> bool {
@@ -79,16 +81,18 @@ pub(super) fn check_update(
     before: &FunctionConfig,
     patch: &mut ConfigPatch,
 ) -> Result<(), ApiError> {
-    if let Some(sent) = member(&patch.kept, LOGGING) {
-        let had = member(&before.kept, LOGGING).unwrap_or_default();
+    if let Some(sent) = member(&patch.other_fields, LOGGING) {
+        let had = member(&before.other_fields, LOGGING).unwrap_or_default();
         if let Ok(text) = serde_json::to_string(&merged_logging(had, sent)) {
-            patch.kept.insert(LOGGING.to_owned(), text);
+            patch.other_fields.insert(LOGGING.to_owned(), text);
         }
     }
-    if let Some(sent) = member(&patch.kept, VPC) {
-        let had = member(&before.kept, VPC).unwrap_or_default();
+    if let Some(sent) = member(&patch.other_fields, VPC) {
+        let had = member(&before.other_fields, VPC).unwrap_or_default();
         let merged = network(merged_network(had, sent));
-        patch.kept.insert(VPC.to_owned(), merged.to_string());
+        patch
+            .other_fields
+            .insert(VPC.to_owned(), merged.to_string());
     }
     let mut after = before.clone();
     patch.apply_to(&mut after);
@@ -107,7 +111,7 @@ pub(super) fn check_update(
 /// Checks that the members of a configuration are consistent.
 pub(super) fn check(config: &FunctionConfig) -> Result<(), ApiError> {
     let rejected = |text: String| Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, text));
-    let vpc: VpcConfig = member(&config.kept, VPC).unwrap_or_default();
+    let vpc: VpcConfig = member(&config.other_fields, VPC).unwrap_or_default();
     let has = |ids: &Option<Vec<String>>| ids.as_ref().is_some_and(|ids| !ids.is_empty());
     if has(&vpc.subnet_ids) != has(&vpc.security_group_ids) {
         return rejected(
@@ -119,7 +123,7 @@ pub(super) fn check(config: &FunctionConfig) -> Result<(), ApiError> {
             "Function must be configured to execute in a VPC to reference access point {arn}"
         ));
     }
-    let logging: LoggingConfig = member(&config.kept, LOGGING).unwrap_or_default();
+    let logging: LoggingConfig = member(&config.other_fields, LOGGING).unwrap_or_default();
     let has_levels = logging.application_log_level.is_some() || logging.system_log_level.is_some();
     if has_levels && logging.log_format.as_deref() != Some("JSON") {
         return rejected(
@@ -131,14 +135,14 @@ pub(super) fn check(config: &FunctionConfig) -> Result<(), ApiError> {
 }
 
 fn has_network(config: &FunctionConfig) -> bool {
-    let vpc: Option<VpcConfig> = member(&config.kept, VPC);
+    let vpc: Option<VpcConfig> = member(&config.other_fields, VPC);
     let subnets = vpc.and_then(|vpc| vpc.subnet_ids);
     subnets.is_some_and(|subnets| !subnets.is_empty())
 }
 
 /// Returns the first access point that a function mounts.
 fn access_point(config: &FunctionConfig) -> Option<String> {
-    let files: Vec<FileSystemConfig> = member(&config.kept, FILES)?;
+    let files: Vec<FileSystemConfig> = member(&config.other_fields, FILES)?;
     Some(files.into_iter().next()?.arn)
 }
 
@@ -155,14 +159,14 @@ mod tests {
 
     fn config(members: Value) -> FunctionConfig {
         let mut config = FunctionConfig::with_defaults("r".into());
-        config.kept = patch(members).kept;
+        config.other_fields = patch(members).other_fields;
         config
     }
 
     fn patch(members: Value) -> ConfigPatch {
         let members = members.as_object().unwrap().iter();
         ConfigPatch {
-            kept: members.map(|(k, v)| (k.clone(), v.to_string())).collect(),
+            other_fields: members.map(|(k, v)| (k.clone(), v.to_string())).collect(),
             ..ConfigPatch::default()
         }
     }
@@ -252,7 +256,7 @@ mod tests {
             let request: VpcConfig = serde_json::from_value(sent.clone()).unwrap();
             let mut patch = patch(json!({"VpcConfig": sent_network(&request)}));
             check_update(&had, &mut patch).unwrap();
-            let now: VpcConfig = member(&patch.kept, VPC).unwrap();
+            let now: VpcConfig = member(&patch.other_fields, VPC).unwrap();
             let ipv6 = now.ipv6_allowed_for_dual_stack;
             let now = json!([now.subnet_ids, now.security_group_ids, ipv6]);
             assert_eq!(now, requested, "{sent}");
@@ -284,7 +288,7 @@ mod tests {
         ] {
             let mut patch = patch(json!({"LoggingConfig": sent}));
             check_update(&config(json!({"LoggingConfig": had})), &mut patch).unwrap();
-            let merged: Value = serde_json::from_str(&patch.kept[LOGGING]).unwrap();
+            let merged: Value = serde_json::from_str(&patch.other_fields[LOGGING]).unwrap();
             assert_eq!(merged, requested, "{sent}");
         }
     }

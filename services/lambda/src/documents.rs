@@ -98,7 +98,7 @@ pub(super) fn qualified_document(
     if let Some(snap_start) = document.snap_start.as_mut().filter(|_| is_ready)
         && snap_start.apply_on.as_deref() == Some("PublishedVersions")
         // The controllers write this key (controller/src/state/snap_start.rs).
-        && let Some(fallback) = published.snapshot.config.kept.get("SnapStartFallback")
+        && let Some(fallback) = published.snapshot.config.other_fields.get("SnapStartFallback")
     {
         match fallback.as_str() {
             "" => snap_start.optimization_status = Some("On".to_owned()),
@@ -182,7 +182,7 @@ fn environment(config: &FunctionConfig) -> Option<EnvironmentResponse> {
         error_code: Some("AccessDeniedException".to_owned()),
         message: Some(ENVIRONMENT_IS_ENCRYPTED.to_owned()),
     });
-    let is_emptied = config.kept.contains_key(EMPTIED_ENVIRONMENT);
+    let is_emptied = config.other_fields.contains_key(EMPTIED_ENVIRONMENT);
     let variables = variables.filter(|variables| !(is_emptied && variables.is_empty()));
     (variables.is_some() || is_encrypted).then_some(EnvironmentResponse { variables, error })
 }
@@ -313,7 +313,7 @@ pub(super) fn key(config: &FunctionConfig) -> Option<String> {
 /// Parses a configuration member that is stored without effect. It was validated when it was sent,
 /// so a value that fails to parse is treated as not sent.
 fn member<T: DeserializeOwned>(config: &FunctionConfig, name: &str) -> Option<T> {
-    hearth_core::json::from_str(config.kept.get(name)?).ok()
+    hearth_core::json::from_str(config.other_fields.get(name)?).ok()
 }
 
 /// The member `VpcConfig` as a function stores it.
@@ -419,7 +419,7 @@ mod tests {
         let empty = r#"{"EntryPoint":[],"Command":[]}"#;
         f.latest
             .config
-            .kept
+            .other_fields
             .insert(IMAGE_CONFIG.into(), empty.into());
         let document = to_output(&f);
         assert_eq!(document["CodeSha256"], "07".repeat(32));
@@ -438,7 +438,7 @@ mod tests {
         let text = r#"{"Command":["b.h"]}"#;
         f.latest
             .config
-            .kept
+            .other_fields
             .insert(IMAGE_CONFIG.into(), text.into());
         assert_eq!(
             to_output(&f)["ImageConfigResponse"],
@@ -490,7 +490,7 @@ mod tests {
         f.latest.config.environment = Some(Default::default());
         assert_eq!(to_output(&f)["Environment"], json!({ "Variables": {} }));
         let emptied = (EMPTIED_ENVIRONMENT.to_owned(), String::new());
-        f.latest.config.kept.extend([emptied]);
+        f.latest.config.other_fields.extend([emptied]);
         assert_eq!(to_output(&f).get("Environment"), None);
         f.latest.config.environment = None;
         f.latest.config.sealed_environment = Some("x".into());
@@ -511,7 +511,10 @@ mod tests {
             ("DeadLetterConfig", r#"{"TargetArn":""}"#),
             ("TracingConfig", r#"{"Mode":"Active"}"#),
         ] {
-            f.latest.config.kept.insert(name.into(), text.into());
+            f.latest
+                .config
+                .other_fields
+                .insert(name.into(), text.into());
         }
         let document = to_output(&f);
         assert_eq!(document["VpcConfig"]["SubnetIds"], json!(["s"]));

@@ -100,7 +100,7 @@ pub(crate) async fn check_update(
     function: &FunctionRef,
     patch: &ConfigPatch,
 ) -> Result<(), ApiError> {
-    if patch.environment.is_none() && !patch.kept.contains_key("KMSKeyArn") {
+    if patch.environment.is_none() && !patch.other_fields.contains_key("KMSKeyArn") {
         return Ok(());
     }
     let known = read(cx, function).await?;

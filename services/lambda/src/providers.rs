@@ -128,7 +128,7 @@ async fn place_functions(
 ) -> Result<bool, ApiError> {
     let first = ControlRequest::PlaceFunctions {
         account: account.clone(),
-        place: WorkerPlacement {
+        placement: WorkerPlacement {
             provider: provider_arn(&cx.region, account, &provider.name),
             selector: provider.selector(),
         },

@@ -70,7 +70,7 @@ pub(super) struct ReaderState {
     /// does.
     owner: String,
     /// A counter that the reading gateway increments with each heartbeat.
-    beat: u64,
+    heartbeat: u64,
     /// The positions by worker id.
     workers: BTreeMap<u64, ReadPosition>,
 }
@@ -127,7 +127,7 @@ pub(super) fn work(cx: Context) -> BackgroundTaskFuture {
                 }
                 let owner = cx.in_account(&account);
                 let known = owner.watched::<ReaderState>(DOCUMENT);
-                let beat = known.as_ref().map_or(0, |known| known.beat);
+                let beat = known.as_ref().map_or(0, |known| known.heartbeat);
                 let polls = silent.entry(account.clone()).or_insert((beat, 0));
                 *polls = if polls.0 == beat {
                     (beat, polls.1 + 1)
@@ -159,17 +159,17 @@ pub(super) fn work(cx: Context) -> BackgroundTaskFuture {
 async fn take_over(cx: &Context, beat: u64, me: &str) -> Result<bool, ApiError> {
     let mut plan = cx.plan();
     match cx.get::<ReaderState>(DOCUMENT).await? {
-        Some(found) if found.value.beat != beat => return Ok(false),
+        Some(found) if found.value.heartbeat != beat => return Ok(false),
         Some(mut found) => {
             me.clone_into(&mut found.value.owner);
-            found.value.beat += 1;
+            found.value.heartbeat += 1;
             plan.replace(&found)?;
         }
         None => plan.create(NewDocument {
             name: DOCUMENT,
             value: &ReaderState {
                 owner: me.to_owned(),
-                beat: 1,
+                heartbeat: 1,
                 workers: BTreeMap::new(),
             },
             tags: &BTreeMap::new(),
@@ -211,7 +211,7 @@ async fn follow(cx: Context, me: String) -> AccountId {
 async fn send_heartbeats(cx: &Context, me: &str) {
     loop {
         cx.platform.wait(BEAT_EVERY).await;
-        if let Ok(false) = change(cx, me, |reading| reading.beat += 1).await {
+        if let Ok(false) = change(cx, me, |reading| reading.heartbeat += 1).await {
             return;
         }
     }

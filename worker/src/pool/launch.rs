@@ -323,7 +323,8 @@ async fn lease_address(
     engine: &Engine,
     sandbox: &Sandbox,
 ) -> Result<Option<AddressLease>, LaunchError> {
-    let Some(config) = VpcConfig::from_stored_fields(&sandbox.pool.version.config.kept) else {
+    let Some(config) = VpcConfig::from_stored_fields(&sandbox.pool.version.config.other_fields)
+    else {
         return Ok(None);
     };
     let leased = engine.sources.interfaces.lease(&sandbox.pool.key, &config);

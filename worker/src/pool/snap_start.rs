@@ -43,7 +43,7 @@ const TEMPLATE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Whether a version was published with SnapStart. The controllers set this key
 /// (`controller/src/state/snap_start.rs`).
 pub(crate) fn has_snap_start(config: &FunctionConfig) -> bool {
-    config.kept.contains_key("SnapStartFallback")
+    config.other_fields.contains_key("SnapStartFallback")
 }
 
 fn declares_reseeding(env: &[(String, String)]) -> bool {

@@ -43,8 +43,8 @@ fn provider_fields(arn: &str) -> BTreeMap<String, String> {
 pub(in crate::state) fn create_on(text: &str, provider: &str) -> Command {
     let mut command = create(text);
     if let Command::CreateFunction { config, .. } = &mut command {
-        config.kept = provider_fields(&arn(provider));
-        config.place = Some(Box::new(place(provider, provider)));
+        config.other_fields = provider_fields(&arn(provider));
+        config.placement = Some(Box::new(place(provider, provider)));
     }
     command
 }
@@ -54,8 +54,8 @@ fn update_to(text: &str, provider: &str) -> Command {
         account: account(),
         name: name(text),
         patch: Box::new(ConfigPatch {
-            kept: provider_fields(&arn(provider)),
-            place: Some(Box::new(place(provider, provider))),
+            other_fields: provider_fields(&arn(provider)),
+            placement: Some(Box::new(place(provider, provider))),
             ..ConfigPatch::default()
         }),
         expected_revision: None,
@@ -115,7 +115,9 @@ fn rejection(state: &mut State, command: &Command) -> Error {
 fn zones(function: &Function) -> Vec<&str> {
     let versions = function.versions.values().map(|v| &v.snapshot);
     let all = std::iter::once(&function.latest).chain(&function.serving);
-    let places = all.chain(versions).filter_map(|v| v.config.place.as_ref());
+    let places = all
+        .chain(versions)
+        .filter_map(|v| v.config.placement.as_ref());
     places.map(|p| &*p.selector.labels["zone"]).collect()
 }
 
@@ -129,7 +131,7 @@ fn a_function_runs_where_its_provider_says_also_when_that_changes() {
     state.apply(6, &create("g"));
     let update = Command::PlaceFunctions {
         account: account(),
-        place: place("a", "b"),
+        placement: place("a", "b"),
     };
     let (_, effects) = state.apply(7, &update);
     assert_eq!(effects, [Effect::Function(account(), name("f"))]);

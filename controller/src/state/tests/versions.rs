@@ -429,7 +429,9 @@ fn a_version_with_snap_start_waits_for_its_snapshot() {
     let mut first = Box::new(create("g"));
     if let Command::CreateFunction { config, .. } = &mut *first {
         let setting = r#"{"ApplyOn":"PublishedVersions"}"#;
-        config.kept.insert("SnapStart".into(), setting.into());
+        config
+            .other_fields
+            .insert("SnapStart".into(), setting.into());
     }
     let revision_id = "r-published".into();
     log.apply(&Command::ThenPublish { first, revision_id });

@@ -177,7 +177,7 @@ mod tests {
 
     fn read(kind: &str, name: &str, details: &str, more: &str) -> anyhow::Result<MessageEntry> {
         let json = format!(
-            r#"{{"number":1,"id":"r-1","target":{{"account":"123456789012","key":{{"kind":"{kind}","name":"{name}"}}}},"details":{details},"payload_bytes":2,"accepted":1574632367333,"progress":{{"counted_from":1574632367333,"attempts":2,"setbacks":0}},"epoch":7,"phase":{{"Settled":{{"at":1574632367999,"end":{{"Delivered":"RetriesExhausted"}},"failed":true}}}}{more}}}"#
+            r#"{{"number":1,"id":"r-1","target":{{"account":"123456789012","key":{{"kind":"{kind}","name":"{name}"}}}},"details":{details},"payload_bytes":2,"accepted":1574632367333,"progress":{{"counted_from":1574632367333,"attempts":2,"retryable_failures":0}},"epoch":7,"phase":{{"Settled":{{"at":1574632367999,"end":{{"Delivered":"RetriesExhausted"}},"failed":true}}}}{more}}}"#
         );
         MessageEntry::read(json.as_bytes())
     }

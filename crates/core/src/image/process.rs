@@ -38,7 +38,7 @@ impl ImageOverrides {
     /// Returns the overrides of a configuration. They were validated when the request arrived, so
     /// unreadable ones count as absent.
     pub fn from_config(config: &FunctionConfig) -> Self {
-        let text = config.kept.get(IMAGE_CONFIG);
+        let text = config.other_fields.get(IMAGE_CONFIG);
         text.and_then(|text| crate::json::from_str(text).ok())
             .unwrap_or_default()
     }
@@ -147,11 +147,13 @@ mod tests {
         let mut config = FunctionConfig::with_defaults("role".into());
         assert!(ImageOverrides::from_config(&config).is_empty());
         let text = r#"{"EntryPoint":["/e"],"WorkingDirectory":"/w"}"#;
-        config.kept.insert(IMAGE_CONFIG.into(), text.into());
+        config.other_fields.insert(IMAGE_CONFIG.into(), text.into());
         let overrides = ImageOverrides::from_config(&config);
         assert_eq!(overrides.entry_point, Some(list(&["/e"])));
         assert!(!overrides.is_empty() && overrides.command.is_none());
-        config.kept.insert(IMAGE_CONFIG.into(), "nonsense".into());
+        config
+            .other_fields
+            .insert(IMAGE_CONFIG.into(), "nonsense".into());
         assert!(ImageOverrides::from_config(&config).is_empty());
     }
 }

@@ -57,7 +57,7 @@ impl LoggingConfig {
     /// Returns the logging configuration of a function. An unreadable field counts as absent, so
     /// that the function still runs.
     pub fn from_config(config: &FunctionConfig) -> Self {
-        let stored = config.kept.get("LoggingConfig");
+        let stored = config.other_fields.get("LoggingConfig");
         let stored =
             stored.and_then(|text| crate::json::from_str::<StoredLoggingConfig>(text).ok());
         let Some(stored) = stored else {
@@ -82,7 +82,7 @@ mod tests {
     fn of(text: &str) -> LoggingConfig {
         let mut config = FunctionConfig::with_defaults("r".to_owned());
         config
-            .kept
+            .other_fields
             .insert("LoggingConfig".to_owned(), text.to_owned());
         LoggingConfig::from_config(&config)
     }

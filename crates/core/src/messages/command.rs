@@ -49,7 +49,7 @@ pub struct NewMessage {
     pub due: UnixMs,
     /// The queue-specific settings, if the target is a queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub terms: Option<QueueMessageOptions>,
+    pub queue_options: Option<QueueMessageOptions>,
 }
 
 impl NewMessage {

@@ -120,7 +120,7 @@ impl<S: OrderedStore> MessageGroupState<S> {
                 room: capacity,
                 now,
             } => {
-                if let Some(twin) = self.find_duplicate(message.terms.as_ref(), now)
+                if let Some(twin) = self.find_duplicate(message.queue_options.as_ref(), now)
                     && twin.id != message.id
                 {
                     let (id, number) = (twin.id, twin.number);
@@ -170,7 +170,7 @@ impl<S: OrderedStore> MessageGroupState<S> {
         let limit = capacity.messages;
         // Queues are limited only by bytes, not by message count: "There are no message quotas for
         // storing in the queue."
-        let is_queue = message.terms.is_some();
+        let is_queue = message.queue_options.is_some();
         if !is_queue && open >= u64::from(limit) {
             return Err(AppendRejection::TargetFull { limit });
         }
@@ -194,7 +194,7 @@ impl<S: OrderedStore> MessageGroupState<S> {
             progress: AttemptProgress::new(now),
             epoch: 0,
             phase: MessagePhase::Queued { due: new.due },
-            terms: new.terms,
+            queue_options: new.queue_options,
             first_leased: None,
             tried: Vec::new(),
         };
@@ -296,7 +296,7 @@ impl<S: OrderedStore> MessageGroupState<S> {
     pub fn list(&self, selection: &MessageFilter, limit: usize) -> Vec<Message> {
         if selection.failed {
             let failed = self.first_messages(&Table::Failed.key(&[]), u64::MAX, usize::MAX);
-            let has = |one: &Message| selection.has(&one.target, one.terms.is_some());
+            let has = |one: &Message| selection.has(&one.target, one.queue_options.is_some());
             return failed.filter(has).take(limit).collect();
         }
         let mut numbers = Vec::new();

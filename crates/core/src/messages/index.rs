@@ -43,20 +43,22 @@ impl MessageRecord {
     /// Returns the keys of the message in the indexes whose values are empty.
     fn index_keys(&self) -> Vec<Vec<u8>> {
         let Self { queue, message } = self;
-        let (number, terms) = (message.number, message.terms.as_ref());
-        let unique = terms.and_then(|terms| terms.unique.as_ref());
+        let (number, queue_options) = (message.number, message.queue_options.as_ref());
+        let unique = queue_options.and_then(|options| options.unique.as_ref());
         let age =
             |settled| Table::Ages.key(&[*queue, settled, message.progress.counted_from.0, number]);
         let mut keys = Vec::new();
         keys.extend(unique.map(|(id, _)| extend(Table::Unique.text_key(&[], id), &[number])));
         if let Some(due) = message.due() {
             keys.extend([age(0), Table::Due.key(&[*queue, due.0, number])]);
-            keys.extend(terms.map(|terms| Table::Expiring.key(&[terms.expires.0, number])));
+            keys.extend(
+                queue_options.map(|options| Table::Expiring.key(&[options.expires.0, number])),
+            );
         }
         match (&message.phase, unique) {
             // Leases of queue messages are not indexed, so that they are never ended automatically.
             // A queue's consumer may still delete the message after its lease has expired.
-            (MessagePhase::Leased { until, .. }, _) if terms.is_none() => {
+            (MessagePhase::Leased { until, .. }, _) if queue_options.is_none() => {
                 keys.push(Table::Leases.key(&[until.0, number]));
             }
             (MessagePhase::Settled { .. }, Some((_, until))) => {
@@ -84,11 +86,12 @@ impl TargetQueue {
             add(&mut self.open_bytes, message.bytes());
             add(&mut self.ordered, message.fifo_group().is_some().into());
         }
-        let terms = message.terms.as_ref();
+        let queue_options = message.queue_options.as_ref();
         match message.phase {
             MessagePhase::Queued { .. } => {}
             MessagePhase::Leased { .. } => add(&mut self.leased, 1),
-            MessagePhase::Settled { .. } if terms.is_some_and(|terms| terms.unique.is_some()) => {}
+            MessagePhase::Settled { .. }
+                if queue_options.is_some_and(|options| options.unique.is_some()) => {}
             MessagePhase::Settled { failed: true, .. } => add(&mut self.failed, 1),
             MessagePhase::Settled { .. } => add(&mut self.done, 1),
         }
@@ -158,7 +161,7 @@ impl<S: OrderedStore> MessageGroupState<S> {
         if known.is_none() {
             let queue = TargetQueue {
                 target: message.target.clone(),
-                is_queue: message.terms.is_some(),
+                is_queue: message.queue_options.is_some(),
                 is_purged: false,
                 open: 0,
                 leased: 0,

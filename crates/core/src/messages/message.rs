@@ -44,7 +44,7 @@ pub struct Message {
     pub phase: MessagePhase,
     /// The queue-specific settings, if the target is a queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub terms: Option<QueueMessageOptions>,
+    pub queue_options: Option<QueueMessageOptions>,
     /// Time of the first lease of a queue's message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_leased: Option<UnixMs>,
@@ -68,7 +68,6 @@ pub struct AttemptProgress {
     /// fails too.
     pub attempts: u32,
     /// The number of uncounted attempts since the last counted one.
-    #[serde(rename = "setbacks")]
     pub retryable_failures: u32,
 }
 
@@ -204,7 +203,7 @@ impl Message {
             (MessageStep::Lease { holder, until }, _) if is_due => {
                 self.progress.attempts = self.progress.attempts.saturating_add(1);
                 self.epoch = index;
-                if self.terms.is_some() {
+                if self.queue_options.is_some() {
                     self.first_leased.get_or_insert(now);
                 }
                 self.phase = MessagePhase::Leased {

@@ -127,7 +127,7 @@ mod tests {
             details: JsonBody::from_value(&()).expect("JSON"),
             payload_bytes: 100,
             due: UnixMs(now),
-            terms: None,
+            queue_options: None,
         };
         let capacity = GroupCapacity {
             messages,

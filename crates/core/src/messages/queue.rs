@@ -263,10 +263,10 @@ impl<S: OrderedStore> MessageGroupState<S> {
     /// Returns the message with the same deduplication id, if that id has not expired.
     pub(super) fn find_duplicate(
         &self,
-        terms: Option<&QueueMessageOptions>,
+        queue_options: Option<&QueueMessageOptions>,
         now: UnixMs,
     ) -> Option<Message> {
-        let (id, _) = terms?.unique.as_ref()?;
+        let (id, _) = queue_options?.unique.as_ref()?;
         let prefix = Table::Unique.text_key(&[], id);
         let newest = self
             .store
@@ -280,12 +280,15 @@ impl<S: OrderedStore> MessageGroupState<S> {
 impl Message {
     /// Returns the FIFO message group.
     pub(super) fn fifo_group(&self) -> Option<&str> {
-        self.terms.as_ref()?.group.as_deref()
+        self.queue_options.as_ref()?.group.as_deref()
     }
 
     /// Whether the deduplication id is still retained at a given time.
     pub(super) fn is_dedup_active(&self, now: UnixMs) -> bool {
-        let unique = self.terms.as_ref().and_then(|terms| terms.unique.as_ref());
+        let unique = self
+            .queue_options
+            .as_ref()
+            .and_then(|options| options.unique.as_ref());
         unique.is_some_and(|(_, until)| *until > now)
     }
 }
@@ -311,7 +314,7 @@ mod tests {
             unreachable!()
         };
         let group = name.split_once('/').map(|(group, _)| group.to_owned());
-        message.terms = Some(QueueMessageOptions::new(
+        message.queue_options = Some(QueueMessageOptions::new(
             now,
             1_000_000,
             group,

@@ -115,7 +115,7 @@ impl Interface {
     }
 }
 
-/// The field `VpcConfig` of a function, as [`FunctionConfig::kept`] stores it.
+/// The field `VpcConfig` of a function, as [`FunctionConfig::other_fields`] stores it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VpcConfig {
@@ -141,7 +141,7 @@ impl VpcConfig {
 impl FunctionConfig {
     /// Whether the function references the subnet or the security group with this id.
     pub fn references_vpc_resource(&self, id: &str) -> bool {
-        VpcConfig::from_stored_fields(&self.kept).is_some_and(|vpc| {
+        VpcConfig::from_stored_fields(&self.other_fields).is_some_and(|vpc| {
             let mut named = vpc.subnet_ids.iter().chain(&vpc.security_group_ids);
             named.any(|named| named == id)
         })

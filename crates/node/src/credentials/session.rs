@@ -24,7 +24,7 @@ pub struct Session {
     /// The account's id.
     pub account: String,
     /// The identity in the account that the session belongs to.
-    pub whose: SessionOwner,
+    pub owner: SessionOwner,
     /// The start of the session, in milliseconds since 1970.
     pub issued_ms: u64,
     /// The end of the session, in milliseconds since 1970.
@@ -40,7 +40,7 @@ impl fmt::Debug for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Session")
             .field("account", &self.account)
-            .field("whose", &self.whose)
+            .field("owner", &self.owner)
             .field("expires_ms", &self.expires_ms)
             .finish_non_exhaustive()
     }
@@ -142,7 +142,7 @@ impl Session {
     /// token cannot be encrypted.
     pub fn issue(
         account: String,
-        whose: SessionOwner,
+        owner: SessionOwner,
         root_key_id: Option<String>,
         issued_ms: u64,
         expires_ms: u64,
@@ -151,7 +151,7 @@ impl Session {
     ) -> Option<TemporaryCredentials> {
         let session = Self {
             account,
-            whose,
+            owner,
             issued_ms,
             expires_ms,
             root_key_id,
@@ -188,17 +188,17 @@ mod tests {
     #[test]
     fn a_token_opens_only_with_the_key_and_its_access_key_id() {
         let (random, vault) = (SystemRandom::shared(), Vault::new(["k"], "c"));
-        let whose = SessionOwner::User {
+        let owner = SessionOwner::User {
             name: "u".into(),
             id: "AIDA".into(),
         };
         let issue =
-            || Session::issue("1".into(), whose.clone(), None, 8, 9, &vault, &random).unwrap();
+            || Session::issue("1".into(), owner.clone(), None, 8, 9, &vault, &random).unwrap();
         let (one, other) = (issue(), issue());
         let read = Session::open(&one.access_key_id, &one.token, &vault).unwrap();
         assert_eq!(
-            (&read.whose, read.issued_ms, read.expires_ms),
-            (&whose, 8, 9)
+            (&read.owner, read.issued_ms, read.expires_ms),
+            (&owner, 8, 9)
         );
         assert_eq!(read.secret(), one.secret);
         assert!(!format!("{read:?}").contains(&one.secret));

@@ -43,7 +43,7 @@ impl VersionTelemetry {
         let (name, group) = (&function.name, LoggingConfig::from_config(config).group);
         let log_group = GroupName::configured_or_default(name, group.as_deref());
         let log_group = log_group.unwrap_or_else(|_| GroupName::for_function(name));
-        let tracing = config.kept.get("TracingConfig");
+        let tracing = config.other_fields.get("TracingConfig");
         let is_traced = tracing.is_some_and(|json| json.contains("\"Active\""));
         let tags: Vec<_> = function
             .tags

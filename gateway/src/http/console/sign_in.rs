@@ -157,7 +157,7 @@ fn issue_session(app: &App, signer: &Signer, parts: &Parts) -> Option<TemporaryC
             let token = parts.headers.get("x-amz-security-token")?.to_str().ok()?;
             let parent = Session::open(&signer.access_key_id, token, vault)?;
             (issued_ms, expires_ms) = (parent.issued_ms, parent.expires_ms.min(expires_ms));
-            parent.whose
+            parent.owner
         }
     };
     let (account, random) = (caller.account.to_string(), &app.node_env.random);

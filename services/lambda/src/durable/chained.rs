@@ -86,7 +86,7 @@ pub(super) async fn rebuild_jobs(cx: &Context, key: &str) -> Result<TurnOutcome,
         let Some((suffix, function)) = entry.about.and_then(|one| one.job.zip(one.function)) else {
             continue;
         };
-        let id = format!("{}/{suffix}", head.facts.id);
+        let id = format!("{}/{suffix}", head.info.id);
         let function = resolve(cx.account(), &cx.region, &function, None)?.name;
         let started = store::key(function.as_str(), &execution_name(&id));
         // A job ends when it has started an execution, which then delivers the result.
@@ -152,8 +152,8 @@ async fn as_role(cx: &Context, head: &ExecutionRecord) -> Result<Context, ApiErr
     let function = resolve(
         account,
         region,
-        &head.facts.function,
-        Some(&head.facts.version),
+        &head.info.function,
+        Some(&head.info.version),
     )?;
     let record = lambda.functions.lookups.find(&function, lambda.now()).await;
     let record = record.map_err(crate::errors::api_error)?;
@@ -202,7 +202,7 @@ async fn invoke(
         log_tail: false,
         tenant_id: operation.about.tenant.as_deref(),
         trace: Trace {
-            id: &head.facts.trace_id,
+            id: &head.info.trace_id,
             parent: "",
         },
     };
@@ -250,7 +250,7 @@ async fn invoke(
 pub(super) fn end(cx: &Context, head: &ExecutionRecord, state: &State) -> ChainedOutcome {
     let (payload, error) = match head.status {
         Status::TimedOut => {
-            let seconds = head.facts.timeout_s;
+            let seconds = head.info.timeout_s;
             let text = format!("CHAINED_INVOKE timed out after {seconds} seconds.");
             (None, Some(error("ChainedInvoke.Timeout", &text)))
         }
@@ -258,8 +258,8 @@ pub(super) fn end(cx: &Context, head: &ExecutionRecord, state: &State) -> Chaine
         _ => (None, state.execution().and_then(|one| one.error.clone())),
     };
     let target = ChainedTarget {
-        version: head.facts.version.clone(),
-        execution_arn: Some(arn(cx, &head.facts)),
+        version: head.info.version.clone(),
+        execution_arn: Some(arn(cx, &head.info)),
     };
     ChainedOutcome {
         status: head.status,

@@ -131,7 +131,7 @@ fn in_milliseconds(value: &mut Value) {
 }
 
 fn event(cx: &Context, draft: &ExecutionDraft, changed: Vec<String>) -> Option<Bytes> {
-    let arn = arn(cx, &draft.head.facts);
+    let arn = arn(cx, &draft.head.info);
     let (operations, next) = page(&arn, &draft.state, 0, usize::MAX, EVENT_MAX);
     let mut operations = serde_json::to_value(operations).ok()?;
     in_milliseconds(&mut operations);
@@ -174,18 +174,18 @@ async fn run_once(
     event: Bytes,
 ) -> DurableInvocationResult {
     let lambda: &LambdaComponents = lambda(cx);
-    let facts = &head.facts;
+    let info = &head.info;
     let invocation = Invocation {
         caller: cx,
         request_id: run,
-        function_name: &facts.function,
-        qualifier: Some(&facts.version),
+        function_name: &info.function,
+        qualifier: Some(&info.version),
         payload: event,
         client_context: String::new(),
         log_tail: false,
-        tenant_id: facts.tenant.as_deref(),
+        tenant_id: info.tenant.as_deref(),
         trace: Trace {
-            id: &facts.trace_id,
+            id: &info.trace_id,
             parent: "",
         },
     };
@@ -269,7 +269,7 @@ pub(super) fn outcome(head: &ExecutionRecord, state: &State) -> InvokeOutcome {
         log_tail: Bytes::new(),
         trace_id: None,
         executed_version: head
-            .facts
+            .info
             .version
             .parse()
             .unwrap_or(hearth_core::ids::Version::Latest),
@@ -278,7 +278,7 @@ pub(super) fn outcome(head: &ExecutionRecord, state: &State) -> InvokeOutcome {
 
 /// Delivers a completed execution's result to its receiver, and records that.
 async fn finish(cx: &Context, job: &Job, draft: &ExecutionDraft) -> Result<(), ApiError> {
-    match &draft.head.facts.receiver {
+    match &draft.head.info.receiver {
         ResultReceiver::Nobody => {
             send_status(cx, &draft.head).await;
             return Ok(());
@@ -292,34 +292,31 @@ async fn finish(cx: &Context, job: &Job, draft: &ExecutionDraft) -> Result<(), A
     // Send the status event only after the result was delivered. If the delivery fails, the job
     // runs again and would otherwise send the event twice.
     send_status(cx, &draft.head).await;
-    store::mark_result_delivered(cx, &job.key, &draft.head.facts.id).await
+    store::mark_result_delivered(cx, &job.key, &draft.head.info.id).await
 }
 
 async fn to_destinations(cx: &Context, draft: &ExecutionDraft) -> Result<(), ApiError> {
-    let facts = &draft.head.facts;
+    let info = &draft.head.info;
     let input = draft.state.execution().and_then(|one| one.payload.clone());
-    let Ok(function) = facts.function.parse::<FunctionName>() else {
+    let Ok(function) = info.function.parse::<FunctionName>() else {
         return Ok(());
     };
     let event = NewEvent {
-        request_id: facts.id.clone(),
+        request_id: info.id.clone(),
         function: FunctionKey {
             account: cx.account().clone(),
             function,
         },
         details: EventDetails {
-            qualifier: facts
-                .qualifier
-                .as_deref()
-                .and_then(|text| text.parse().ok()),
-            tenant: facts.tenant.as_deref().and_then(|text| text.parse().ok()),
-            trace_id: facts.trace_id.clone(),
+            qualifier: info.qualifier.as_deref().and_then(|text| text.parse().ok()),
+            tenant: info.tenant.as_deref().and_then(|text| text.parse().ok()),
+            trace_id: info.trace_id.clone(),
             source: String::new(),
         },
         payload: input.unwrap_or_default().into(),
     };
     let outcome = outcome(&draft.head, &draft.state);
     let events = &lambda(cx).events;
-    let completed = events.notify_execution_completed(event, UnixMs(facts.started), outcome);
+    let completed = events.notify_execution_completed(event, UnixMs(info.started), outcome);
     completed.await.map_err(api_error)
 }

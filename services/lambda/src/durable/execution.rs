@@ -97,7 +97,7 @@ pub(super) struct Pause {
 /// An execution without its operations, as it is stored.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct ExecutionRecord {
-    pub(super) facts: ExecutionInfo,
+    pub(super) info: ExecutionInfo,
     pub(super) status: Status,
     pub(super) ended: Option<u64>,
     /// The number of stored pages of the journal.
@@ -151,7 +151,7 @@ impl ExecutionRecord {
     /// Whether the execution is overdue, which means that it has no job. That happens if a gateway
     /// fails between changing an execution and queuing the job for the change.
     pub(super) fn is_orphaned(&self, now: u64) -> bool {
-        let is_owed = !self.job.is_empty() && self.facts.receiver != ResultReceiver::Nobody;
+        let is_owed = !self.job.is_empty() && self.info.receiver != ResultReceiver::Nobody;
         let since = match self.ended {
             Some(completed) => is_owed.then_some(completed),
             None => self.run.is_none().then_some(self.times.due),
@@ -226,21 +226,21 @@ impl DurableInvocationResult {
 
 impl ExecutionDraft {
     /// Starts an execution.
-    pub(super) fn begin(facts: ExecutionInfo, input: String) -> Self {
+    pub(super) fn begin(info: ExecutionInfo, input: String) -> Self {
         let first = Entry {
             about: Some(OperationInfo {
                 kind: OperationKind::Execution,
                 parent: None,
-                name: Some(facts.name.clone()),
+                name: Some(info.name.clone()),
                 sub_type: None,
-                seconds: facts.timeout_s,
+                seconds: info.timeout_s,
                 silence_s: 0,
                 function: None,
                 tenant: None,
                 job: None,
             }),
             payload: Some(input),
-            ..Entry::new(facts.started, &facts.id, EntryEvent::To(Status::Started))
+            ..Entry::new(info.started, &info.id, EntryEvent::To(Status::Started))
         };
         let head = ExecutionRecord {
             status: Status::Started,
@@ -249,12 +249,12 @@ impl ExecutionDraft {
             job: String::new(),
             run: None,
             seen: 0,
-            next: Some(facts.started),
+            next: Some(info.started),
             failures: 0,
             last: None,
             pause: None,
             times: ExecutionTimes::default(),
-            facts,
+            info,
         };
         let mut draft = Self {
             head,
@@ -282,14 +282,14 @@ impl ExecutionDraft {
 
     /// Returns the time at which the execution times out.
     pub(super) fn limit(&self) -> u64 {
-        let facts = &self.head.facts;
+        let info = &self.head.info;
         let pause = self.head.pause.as_ref();
         let limit_ms = if pause.is_some_and(|pause| pause.holds_time) {
             PAUSED_MAX_MS
         } else {
-            u64::from(facts.timeout_s) * 1_000 + self.head.times.held
+            u64::from(info.timeout_s) * 1_000 + self.head.times.held
         };
-        facts.started.saturating_add(limit_ms.min(PAUSED_MAX_MS))
+        info.started.saturating_add(limit_ms.min(PAUSED_MAX_MS))
     }
 
     /// Records a callback's heartbeat, if it has a heartbeat timeout.
@@ -338,7 +338,7 @@ impl ExecutionDraft {
     /// Appends journal entries that were already applied to the state. If one of them completes the
     /// execution, its status and end time are recorded.
     pub(super) fn take(&mut self, entries: Vec<Entry>) {
-        let own = &self.head.facts.id;
+        let own = &self.head.info.id;
         let last = entries.iter().rfind(|entry| entry.id == *own);
         if let Some((at, EntryEvent::To(status))) = last.map(|last| (last.at, last.change)) {
             self.head.status = status;
@@ -349,7 +349,7 @@ impl ExecutionDraft {
 
     /// Builds the execution's final journal entry.
     pub(super) fn final_entry(&self, status: Status, now: u64) -> Entry {
-        Entry::new(now, &self.head.facts.id, EntryEvent::To(status))
+        Entry::new(now, &self.head.info.id, EntryEvent::To(status))
     }
 
     /// Resumes a paused execution. `job` drives the execution from then on, unless an invocation is
@@ -414,7 +414,7 @@ impl ExecutionDraft {
         let changed = self.state.changed(self.head.seen);
         let changed = changed
             .map(|one| one.id.clone())
-            .filter(|id| *id != self.head.facts.id);
+            .filter(|id| *id != self.head.info.id);
         let changed = changed.collect();
         let head = &mut self.head;
         head.seen = self.state.entries;

@@ -75,7 +75,7 @@ fn count(cx: &Context, head: &ExecutionRecord, updates: &[OperationUpdate]) {
     let operations = updates.iter().filter(|update| is_billed(update)).count();
     let operations = u32::try_from(operations).unwrap_or(u32::MAX);
     if operations > 0 {
-        let function = format!("lambda:function:{}", head.facts.function);
+        let function = format!("lambda:function:{}", head.info.function);
         cx.record_usage(cx.account(), DURABLE_OPERATIONS, &function, operations);
     }
 }
@@ -136,7 +136,7 @@ pub(crate) async fn checkpoint(
     if !is_repeated {
         count(cx, &draft.head, &updates);
     }
-    let arn = arn(cx, &draft.head.facts);
+    let arn = arn(cx, &draft.head.info);
     let goes_on = draft.head.pause.is_none();
     let changed = draft.state.changed(before).filter(|_| goes_on);
     let operations = changed.map(|one| responses::operation(&arn, one)).collect();
@@ -160,7 +160,7 @@ pub(crate) async fn state(
     }
     let from = parse_marker(input.marker.as_deref())?;
     let state = store::state(cx, &head).await?;
-    let arn = arn(cx, &head.facts);
+    let arn = arn(cx, &head.info);
     let (operations, next) = page(&arn, &state, from, page_size(input.max_items), STATE_MAX);
     Ok(GetDurableExecutionStateResponse {
         operations: Some(operations),
@@ -191,27 +191,27 @@ pub(crate) async fn get(
         Default::default()
     };
     let execution = state.execution();
-    let facts = &head.facts;
-    let limit = facts.started + u64::from(facts.timeout_s) * 1_000;
+    let info = &head.info;
+    let limit = info.started + u64::from(info.timeout_s) * 1_000;
     Ok(GetDurableExecutionResponse {
-        durable_execution_arn: Some(arn(cx, facts)),
-        durable_execution_name: Some(facts.name.clone()),
+        durable_execution_arn: Some(arn(cx, info)),
+        durable_execution_name: Some(info.name.clone()),
         function_arn: Some(function_arn(cx, &head)),
         input_payload: execution.and_then(|one| one.payload.clone()),
         result: state.result.clone(),
         error: execution.and_then(|one| one.error.clone()),
-        start_timestamp: Some(timestamp(facts.started)),
+        start_timestamp: Some(timestamp(info.started)),
         status: head.status_name(),
         end_timestamp: head.ended.map(timestamp),
-        version: Some(facts.version.clone()),
+        version: Some(info.version.clone()),
         trace_header: Some(TraceHeader {
-            x_amzn_trace_id: Some(facts.trace_id.clone()),
+            x_amzn_trace_id: Some(info.trace_id.clone()),
         }),
         execution_data_included: Some(has_data),
         durable_config: Some(DurableConfig {
             kms_key_arn: None,
-            retention_period_in_days: i32::try_from(facts.retention_days).ok(),
-            execution_timeout: i32::try_from(facts.timeout_s).ok(),
+            retention_period_in_days: i32::try_from(info.retention_days).ok(),
+            execution_timeout: i32::try_from(info.timeout_s).ok(),
         }),
         pause_details: pause::details(&head),
         expected_execution_timeout_timestamp: head.ended.is_none().then(|| timestamp(limit)),
@@ -226,7 +226,7 @@ pub(crate) async fn history(
     let head = find(cx, &named).await?.value;
     let from = parse_marker(input.marker.as_deref())?;
     let history = HistoryBuilder {
-        arn: &arn(cx, &head.facts),
+        arn: &arn(cx, &head.info),
         has_data: input.include_execution_data != Some(false),
     };
     let mut events = history.events(store::journal(cx, &head).await?);
@@ -263,23 +263,23 @@ pub(crate) async fn list(
     };
     let (after, before) = (millis(input.started_after), millis(input.started_before));
     let is_requested = |head: &ExecutionRecord| {
-        let facts = &head.facts;
+        let info = &head.info;
         let is_version = |requested: &String| {
-            *requested == facts.version || facts.qualifier.as_ref() == Some(requested)
+            *requested == info.version || info.qualifier.as_ref() == Some(requested)
         };
         let name = input.durable_execution_name.as_ref();
         let statuses = input.statuses.as_ref();
         qualifier.as_ref().is_none_or(is_version)
-            && name.is_none_or(|name| *name == facts.name)
+            && name.is_none_or(|name| *name == info.name)
             && statuses.is_none_or(|all| head.status_name().is_some_and(|own| all.contains(&own)))
-            && after.is_none_or(|after| facts.started > after)
-            && before.is_none_or(|before| facts.started < before)
+            && after.is_none_or(|after| info.started > after)
+            && before.is_none_or(|before| info.started < before)
     };
     let prefix = store::key(function.name.as_str(), "");
     let visit = |found: StoredDocument<ExecutionRecord>| {
         let head = found.value;
         if is_requested(&head) {
-            let key = format!("{:020}/{}", head.facts.started, head.facts.name);
+            let key = format!("{:020}/{}", head.info.started, head.info.name);
             page.push(key, summary(cx, &head));
         }
     };
@@ -293,11 +293,11 @@ pub(crate) async fn list(
 
 fn summary(cx: &Context, head: &ExecutionRecord) -> Execution {
     Execution {
-        durable_execution_arn: Some(arn(cx, &head.facts)),
-        durable_execution_name: Some(head.facts.name.clone()),
+        durable_execution_arn: Some(arn(cx, &head.info)),
+        durable_execution_name: Some(head.info.name.clone()),
         function_arn: Some(function_arn(cx, head)),
         status: head.status_name(),
-        start_timestamp: Some(timestamp(head.facts.started)),
+        start_timestamp: Some(timestamp(head.info.started)),
         end_timestamp: head.ended.map(timestamp),
         kms_key_arn: None,
     }

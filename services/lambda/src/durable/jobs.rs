@@ -77,7 +77,7 @@ impl TimerSource for ExecutionRecord {
         if is_open || is_orphaned {
             // Only the execution's own job may repeat a lost invocation or deliver the result.
             let id = match &*self.job {
-                "" => format!("{}/0", self.facts.id),
+                "" => format!("{}/0", self.info.id),
                 job => job.to_owned(),
             };
             let is_asleep = is_open && self.run.is_none();
@@ -87,13 +87,13 @@ impl TimerSource for ExecutionRecord {
         if is_open && is_orphaned {
             // The own job may be in the log, but asleep until a time that a later change made
             // obsolete.
-            let id = format!("{}/{}/{}", self.facts.id, self.pages, now / DAY_MS);
+            let id = format!("{}/{}/{}", self.info.id, self.pages, now / DAY_MS);
             jobs.push(timer(name, id, now, &JobKind::Drive)?);
         }
         if is_open && self.times.has_open_chain {
             // The inputs of chained invocations are in the journal, so a job rebuilds their jobs.
             let round = now / 1_000 / REBUILD_EVERY.as_secs();
-            let id = format!("{}/chains/{round}", self.facts.id);
+            let id = format!("{}/chains/{round}", self.info.id);
             jobs.push(timer(name, id, now, &JobKind::RebuildChains)?);
         }
         Ok(jobs)
@@ -111,7 +111,7 @@ fn timer(key: &str, id: String, at_ms: u64, work: &JobKind) -> Result<Timer, Api
 
 /// Queues a job that wakes an execution. Jobs with the same id are deduplicated.
 pub(super) async fn wake(cx: &Context, head: &ExecutionRecord, id: String) -> Result<(), ApiError> {
-    let key = key(&head.facts.function, &head.facts.name);
+    let key = key(&head.info.function, &head.info.name);
     send(cx, id, &key, &JobKind::Drive, Bytes::new()).await
 }
 
@@ -122,7 +122,7 @@ pub(super) async fn wake_for(
     head: &ExecutionRecord,
     entry: u32,
 ) -> Result<(), ApiError> {
-    wake(cx, head, format!("{}/{entry}", head.facts.id)).await
+    wake(cx, head, format!("{}/{entry}", head.info.id)).await
 }
 
 /// Stores a job. When this returns, the job survives the loss of any machine.

@@ -72,7 +72,7 @@ async fn delete_expired(cx: &Context) -> Result<(), ApiError> {
     let mut expired = Vec::new();
     let visit = |found: StoredDocument<ExecutionRecord>| {
         let head = &found.value;
-        let retention_ms = u64::from(head.facts.retention_days) * DAY_MS;
+        let retention_ms = u64::from(head.info.retention_days) * DAY_MS;
         if head
             .ended
             .is_some_and(|at| at.saturating_add(retention_ms) <= now)
@@ -115,7 +115,7 @@ mod tests {
     impl TestExecution {
         fn new() -> Self {
             let text = str::to_owned;
-            let facts = ExecutionInfo {
+            let info = ExecutionInfo {
                 id: text("id"),
                 name: text("name"),
                 function: text("f"),
@@ -130,7 +130,7 @@ mod tests {
                 receiver: ResultReceiver::Nobody,
             };
             Self {
-                draft: ExecutionDraft::begin(facts, text("{}")),
+                draft: ExecutionDraft::begin(info, text("{}")),
                 now: START,
                 runs: 0,
             }
@@ -375,7 +375,7 @@ mod tests {
         let stopped = bench.draft.final_entry(Status::Stopped, bench.now);
         bench.draft.end(stopped, "stop");
         assert_eq!(forgotten_at(&mut bench), None, "nobody wants the result");
-        bench.draft.head.facts.receiver = ResultReceiver::Destinations;
+        bench.draft.head.info.receiver = ResultReceiver::Destinations;
         assert_eq!(forgotten_at(&mut bench), Some(70), "the result is owed");
         assert_eq!(bench.claim("stop"), NextStep::Finish);
         bench.draft.head.job.clear();

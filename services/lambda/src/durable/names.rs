@@ -39,7 +39,7 @@ impl ExecutionRef {
     /// Checks that the stored record belongs to the execution in the request, and not to a later
     /// execution with the same name.
     pub(super) fn check(&self, head: &ExecutionRecord) -> Result<(), ApiError> {
-        if head.facts.id == self.id {
+        if head.info.id == self.id {
             Ok(())
         } else {
             Err(not_found())
@@ -48,21 +48,21 @@ impl ExecutionRef {
 }
 
 /// Returns the ARN of an execution.
-pub(super) fn arn(cx: &Context, facts: &ExecutionInfo) -> String {
+pub(super) fn arn(cx: &Context, info: &ExecutionInfo) -> String {
     let ExecutionInfo {
         function,
         version,
         name,
         id,
         ..
-    } = facts;
+    } = info;
     let resource = format!("function:{function}:{version}/{PART}/{name}/{id}");
     cx.arn("lambda", &resource)
 }
 
 /// Returns the ARN of the version that an execution runs.
 pub(super) fn function_arn(cx: &Context, head: &ExecutionRecord) -> String {
-    let (function, version) = (&head.facts.function, &head.facts.version);
+    let (function, version) = (&head.info.function, &head.info.version);
     cx.arn("lambda", &format!("function:{function}:{version}"))
 }
 

@@ -109,7 +109,7 @@ pub(super) async fn begin(
     let id = cx.uuid();
     let qualifier = call.invoked_arn.strip_prefix(&call.entry.arn);
     let qualifier = qualifier.and_then(|rest| rest.strip_prefix(':'));
-    let facts = ExecutionInfo {
+    let info = ExecutionInfo {
         name: begin.name.map_or_else(|| id.clone(), str::to_owned),
         id,
         function: call.entry.key.function.to_string(),
@@ -123,20 +123,20 @@ pub(super) async fn begin(
         retention_days: terms.retention_days,
         receiver: begin.receiver,
     };
-    let mut draft = ExecutionDraft::begin(facts, input);
+    let mut draft = ExecutionDraft::begin(info, input);
     let is_new = create(cx, &mut draft).await?;
     let head = if is_new {
         draft.head
     } else {
-        existing(cx, &draft.head.facts).await?
+        existing(cx, &draft.head.info).await?
     };
     // Queue the first job even if the execution already existed, because the gateway that created
     // it may have failed before queuing the job.
     if head.ended.is_none() {
-        let job = format!("{}/0", head.facts.id);
+        let job = format!("{}/0", head.info.id);
         wake(cx, &head, job).await?;
     }
-    Ok(arn(cx, &head.facts))
+    Ok(arn(cx, &head.info))
 }
 
 /// Returns the execution that has the name already, if its input is the same.
@@ -146,10 +146,10 @@ async fn existing(
 ) -> Result<super::execution::ExecutionRecord, ApiError> {
     let found = head(cx, &key(&new.function, &new.name)).await?;
     let found = found.ok_or_else(super::store::not_found)?.value;
-    if found.facts.input == new.input && found.facts.version == new.version {
+    if found.info.input == new.input && found.info.version == new.version {
         return Ok(found);
     }
-    let text = format!("Execution already started: {}", arn(cx, &found.facts));
+    let text = format!("Execution already started: {}", arn(cx, &found.info));
     Err(ApiError::new(
         codes::DURABLE_EXECUTION_ALREADY_STARTED,
         text,

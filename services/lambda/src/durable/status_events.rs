@@ -12,7 +12,7 @@ use super::names::{arn, function_arn};
 /// Publishes the current status to the event bus. An event that the bus does not accept is lost, as
 /// on AWS: "best effort".
 pub(super) async fn send_status(cx: &Context, head: &ExecutionRecord) {
-    let arn = arn(cx, &head.facts);
+    let arn = arn(cx, &head.info);
     let detail = detail(cx, head, &arn);
     let event = BusEvent {
         source: "aws.lambda".to_owned(),
@@ -31,10 +31,10 @@ fn detail(cx: &Context, head: &ExecutionRecord, arn: &str) -> Map<String, Value>
     let time = |at: u64| timestamp(at).0.format(&Rfc3339).ok();
     let members = [
         ("durableExecutionArn", Some(arn.to_owned())),
-        ("durableExecutionName", Some(head.facts.name.clone())),
+        ("durableExecutionName", Some(head.info.name.clone())),
         ("functionArn", Some(function_arn(cx, head))),
         ("status", head.status_name()),
-        ("startTimestamp", time(head.facts.started)),
+        ("startTimestamp", time(head.info.started)),
         ("endTimestamp", head.ended.and_then(time)),
     ];
     let members = members.into_iter();

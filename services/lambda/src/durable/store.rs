@@ -107,7 +107,7 @@ pub(super) async fn head(
 /// Reads the whole journal of an execution.
 pub(super) async fn journal(cx: &Context, head: &ExecutionRecord) -> Result<Vec<Entry>, ApiError> {
     let mut pages = Vec::new();
-    let prefix = format!("{}/", head.facts.id);
+    let prefix = format!("{}/", head.info.id);
     let visit = |page: StoredDocument<Page>| pages.push(page.value);
     cx.each::<Page>(&prefix, visit)
         .await
@@ -229,7 +229,7 @@ pub(super) async fn change<T>(
 
 /// Stores a new execution. Returns `false` if there is one with its name.
 pub(super) async fn create(cx: &Context, draft: &mut ExecutionDraft) -> Result<bool, ApiError> {
-    let key = key(&draft.head.facts.function, &draft.head.facts.name);
+    let key = key(&draft.head.info.function, &draft.head.info.name);
     Ok(write(cx, None, draft, &key).await?.is_some())
 }
 
@@ -243,7 +243,7 @@ async fn write(
 ) -> Result<Option<u64>, ApiError> {
     let mut plan = cx.plan();
     if !draft.new.is_empty() {
-        let name = format!("{}/{:08}", draft.head.facts.id, draft.head.pages);
+        let name = format!("{}/{:08}", draft.head.info.id, draft.head.pages);
         put_page(cx, &mut plan, &name, &draft.new).await?;
         draft.head.pages += 1;
     }
@@ -273,7 +273,7 @@ pub(super) async fn mark_result_delivered(
     id: &str,
 ) -> Result<(), ApiError> {
     let note = |head: &mut StoredDocument<ExecutionRecord>| {
-        if head.value.facts.id == id {
+        if head.value.info.id == id {
             head.value.job.clear();
             Ok(())
         } else {
@@ -321,7 +321,7 @@ pub(super) async fn delete(
     cx: &Context,
     head: &StoredDocument<ExecutionRecord>,
 ) -> Result<(), ApiError> {
-    let prefix = format!("{}/", head.value.facts.id);
+    let prefix = format!("{}/", head.value.info.id);
     loop {
         let (pages, more) = cx
             .scan::<Page>(&prefix, None, 50)

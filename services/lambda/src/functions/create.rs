@@ -45,7 +45,7 @@ pub(crate) async fn handle(
         cx,
         &function.name,
         config.runtime.as_deref(),
-        &mut config.kept,
+        &mut config.other_fields,
     )?;
     roles::check_role(cx, &function, &config.role)?;
     roles::check_dead_letter(cx, &function, &config.role, config.dead_letter().as_deref())?;
@@ -105,14 +105,14 @@ async fn resolve_references(
         Some(arn) => Some(signing::require(cx, arn, &mut plan).await?),
         None => None,
     };
-    vpc::resolve(cx, &mut config.kept).await?;
+    vpc::resolve(cx, &mut config.other_fields).await?;
     config.layer_contents = layers::contents(cx, &config.layers).await?;
     if let Some(signing) = signing {
         signing::check_all(&signing, std::slice::from_ref(code))?;
         signing::check_all(&signing, &config.layer_contents)?;
     }
     if let Some(arn) = config.provider() {
-        config.place = Some(providers::place(cx, arn, &mut plan).await?);
+        config.placement = Some(providers::place(cx, arn, &mut plan).await?);
     }
     Ok(plan)
 }

@@ -129,7 +129,7 @@ async fn check_dead_letter(
     patch: &ConfigPatch,
 ) -> Result<(), ApiError> {
     let has_other_role = lambda(cx).enforce_roles && patch.role.is_some();
-    if !patch.kept.contains_key("DeadLetterConfig") && !has_other_role {
+    if !patch.other_fields.contains_key("DeadLetterConfig") && !has_other_role {
         return Ok(());
     }
     let mut config = read(cx, function).await?.latest.config;
@@ -147,7 +147,7 @@ async fn resolve_references(
 ) -> Result<TransactionBuilder, ApiError> {
     let owner = cx.in_account(&function.account);
     let mut plan = owner.plan();
-    vpc::resolve(cx, &mut patch.kept).await?;
+    vpc::resolve(cx, &mut patch.other_fields).await?;
     if let Some(layers) = patch.layers.as_mut().filter(|l| !l.arns.is_empty()) {
         let known = read(cx, function).await?;
         layers.contents = layers::contents(cx, &layers.arns).await?;
@@ -157,7 +157,7 @@ async fn resolve_references(
         compatibility::check_architecture(cx, &function.name, &latest.config, &latest.code).await?;
     }
     if let Some(arn) = patch.provider() {
-        patch.place = Some(providers::place(&owner, arn, &mut plan).await?);
+        patch.placement = Some(providers::place(&owner, arn, &mut plan).await?);
     }
     Ok(plan)
 }
@@ -181,7 +181,7 @@ pub(crate) async fn configuration(
         cx,
         &function.name,
         patch.runtime.as_deref(),
-        &mut patch.kept,
+        &mut patch.other_fields,
     )?;
     if dependent_members::needs_cross_check(&patch) {
         let config = read(cx, &function).await?.latest.config;

@@ -30,7 +30,7 @@ async fn logging(config: &str) -> Fixture {
     let config = config.to_owned();
     let driver = Arc::new(FakeDriver::new(script));
     let mut f = Fixture::with(driver, "app.handler", 1, 1_000, |_, version| {
-        let kept = &mut version.config.kept;
+        let kept = &mut version.config.other_fields;
         kept.insert("LoggingConfig".to_owned(), config);
     })
     .await;

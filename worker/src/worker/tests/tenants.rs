@@ -35,7 +35,7 @@ async fn isolating_by(driver: FakeDriver, memory_mib: u64) -> Fixture {
     let driver = Arc::new(driver);
     Fixture::with(driver, "app.handler", 9, memory_mib, |_, version| {
         let mode = r#"{"TenantIsolationMode":"PER_TENANT"}"#;
-        let kept = &mut version.config.kept;
+        let kept = &mut version.config.other_fields;
         kept.insert(TENANCY_CONFIG.into(), mode.into());
     })
     .await
