@@ -57,6 +57,10 @@ struct State {
     revision: u64,
     now_ms: u64,
     drawn: u64,
+    /// The number of calls that could have failed so far.
+    calls: u64,
+    /// The value of `calls` at which a call fails.
+    failing_call: Option<u64>,
 }
 
 impl std::fmt::Debug for InMemoryPlatform {
@@ -154,11 +158,45 @@ impl InMemoryPlatform {
         self.gives_way.store(true, Ordering::Relaxed);
     }
 
+    /// Returns the number of calls so far that can fail in a cluster: those to the documents, the
+    /// message log, functions, other services and external servers. Nested calls count too.
+    pub fn calls(&self) -> u64 {
+        self.state().calls
+    }
+
+    /// Makes one future call fail as unavailable, without any effect. With `n` = 0 it is the next
+    /// of the [calls](Self::calls).
+    pub fn fail_call(&self, n: u64) {
+        let mut state = self.state();
+        state.failing_call = Some(state.calls.saturating_add(n));
+    }
+
+    /// Counts a call, and fails if the test asked for it.
+    pub(crate) fn begin_call(&self) -> Result<()> {
+        let mut state = self.state();
+        let fails = state.failing_call == Some(state.calls);
+        state.calls += 1;
+        if fails {
+            return Err(Error::new(
+                ErrorCode::Unavailable,
+                "The test fails this call.",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Works like [`Self::begin_call`] for a call to a service or a server.
+    fn begin_service_call(&self) -> std::result::Result<(), CallError> {
+        self.begin_call()
+            .map_err(|error| CallError::new("ServiceUnavailable", error.to_string(), 503))
+    }
+
     fn call_external(
         &self,
         service: &str,
         request: Request<Bytes>,
     ) -> std::result::Result<Response<Bytes>, CallError> {
+        self.begin_service_call()?;
         let missing = || CallError::new("NotConfigured", "The test has no server outside.", 501);
         let external = self.external.as_ref().ok_or_else(missing)?;
         Ok(external(service, request))
@@ -193,6 +231,7 @@ impl Platform for InMemoryPlatform {
         if self.gives_way.load(Ordering::Relaxed) {
             yield_now().await;
         }
+        self.begin_call()?;
         let mut state = self.state();
         state.revision += 1;
         let revision = state.revision;
@@ -204,6 +243,7 @@ impl Platform for InMemoryPlatform {
     }
 
     async fn documents(&self, account: &AccountId, query: DocumentQuery) -> Result<Page> {
+        self.begin_call()?;
         Ok(self.state().documents.query(account, &query))
     }
 
@@ -258,6 +298,7 @@ impl Platform for InMemoryPlatform {
     }
 
     async fn invoke(&self, invocation: Invocation<'_>, payload: Bytes) -> Result<InvocationOutput> {
+        self.begin_call()?;
         let function_arn = invocation.function_arn;
         let functions = self
             .functions
@@ -279,6 +320,7 @@ impl Platform for InMemoryPlatform {
         cx: &Context,
         call: ServiceCall<'_>,
     ) -> std::result::Result<Map<String, Value>, CallError> {
+        self.begin_service_call()?;
         let called = self
             .services
             .iter()

@@ -48,6 +48,7 @@ fn millis(time: std::time::Duration) -> u64 {
 
 impl InMemoryPlatform {
     fn keep(&self, message: OutgoingMessage, terms: Option<MessageOptions>) -> Result<SendReceipt> {
+        self.begin_call()?;
         let now = UnixMs(self.unix_ms());
         let queue_options = terms.map(|terms| {
             QueueMessageOptions::new(now, millis(terms.keep), terms.group, terms.unique)
@@ -142,11 +143,13 @@ impl Messages for InMemoryPlatform {
     }
 
     async fn count(&self, target: &Target) -> Result<QueueCounts> {
+        self.begin_call()?;
         let now = UnixMs(self.unix_ms());
         Ok(self.log.state().group.counts(target, now))
     }
 
     async fn purge(&self, target: &Target) -> Result<()> {
+        self.begin_call()?;
         let state = self.log.state();
         let all = state.group.open_messages_for(target, u64::MAX, usize::MAX);
         let changes = all.into_iter().map(|message| MessageChange {
@@ -160,6 +163,7 @@ impl Messages for InMemoryPlatform {
 
     /// Returns the messages that are due now, without waiting.
     async fn lease(&self, requested: LeaseRequest) -> Result<Vec<QueueLease>> {
+        self.begin_call()?;
         let now = UnixMs(self.unix_ms());
         let mut want = LeaseFilter {
             count: usize::try_from(requested.count).unwrap_or(usize::MAX),
@@ -196,6 +200,7 @@ impl Messages for InMemoryPlatform {
     }
 
     async fn change(&self, _: u32, changes: &[MessageChange]) -> Result<Vec<bool>> {
+        self.begin_call()?;
         if changes.len() > MESSAGE_CHANGES_MAX {
             let text = format!("more than {MESSAGE_CHANGES_MAX} at once");
             return Err(Error::new(ErrorCode::InvalidParameterValue, text));
