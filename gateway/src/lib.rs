@@ -41,6 +41,7 @@ use hearth_ce::Billing;
 pub use hearth_cloudformation::compatibility::{Finding, Verdict};
 use hearth_core::ids::{AccountId, NodeId};
 use hearth_iam::Vaults;
+use hearth_kit::consumer::ConsumerMetrics;
 use hearth_kit::{Directory, Mirror, NodeComponents};
 pub use hearth_lambda::ProfilesError;
 pub use hearth_lambda::describe_archive;
@@ -337,7 +338,7 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
         dialer(NodeRole::Worker),
         routing.drain.clone(),
     );
-    let parts = parts(options)
+    let parts = parts(options, node.metrics)
         .with(Arc::clone(node.endpoint))
         .with(Arc::clone(&node.endpoint.names))
         .with(Arc::new(readers))
@@ -382,9 +383,14 @@ fn billing(options: &Options, root: &AccountId) -> Result<Arc<Billing>, StartErr
     billing.map(Arc::new).map_err(wrong)
 }
 
-/// Returns the components that depend only on the options.
-fn parts(options: &Options) -> NodeComponents {
+/// Returns the components that depend on no other component.
+fn parts(options: &Options, metrics: &hearth_node::metrics::Metrics) -> NodeComponents {
+    let outcomes = metrics.register_counters(
+        "gateway_consumer_outcomes",
+        "Outcomes of messages by consumer",
+    );
     let parts = NodeComponents::default()
+        .with(Arc::new(ConsumerMetrics::new(outcomes)))
         .with(Arc::new(web::OutboundClient::new(options)))
         .with(Arc::new(proxy::lookup::DescriptionCache::default()));
     match hearth_ecr::ImageRegistry::new(&options.registries) {

@@ -7,24 +7,20 @@
 //! ([`Service::with_delivery_handler`](crate::Service::with_delivery_handler)), which decides whether to
 //! retry. If a gateway is lost during an attempt, another one repeats the attempt.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::{Either, join_all, select};
-use futures::stream::{FuturesUnordered, StreamExt as _};
-use futures::{FutureExt as _, select};
+use futures::future::{Either, select};
 use hearth_core::error::{ErrorCode, Result};
 use hearth_core::events::{DELIVERIES, DeliveryDetails};
-use hearth_core::ids::UnixMs;
 use hearth_core::store::{JsonBody, Key};
 
+pub use crate::consumer::DeliveryOutcome;
+use crate::consumer::{Consumer, ConsumerOptions, consume};
 use crate::context::unavailable;
-use crate::messages::{
-    LeaseRequest, LeaseSource, Message, MessageChange, MessageOutcome, MessageStep,
-    OutgoingMessage, QueueLease, Target,
-};
+use crate::messages::{MessagePhase, OutgoingMessage, QueueLease, Target};
 use crate::{Context, Error};
 
 /// How long a leased delivery is hidden from other gateways.
@@ -41,13 +37,6 @@ const AFTER_TIMEOUT: Duration = Duration::from_secs(10);
 const AFTER_UNKNOWN: Duration = Duration::from_mins(1);
 /// The time after which a delivery that this release cannot handle is abandoned, in milliseconds.
 const UNKNOWN_MAX_MS: u64 = 86_400_000;
-/// The long-poll timeout of a request that leases due deliveries.
-const WAIT: Duration = Duration::from_secs(10);
-/// The shorter long-poll timeout that is used while some receivers are skipped because they are at
-/// their concurrency limit.
-const SHORT_WAIT: Duration = Duration::from_millis(100);
-/// The backoff after a failed request to the message log.
-const PAUSE: Duration = Duration::from_millis(500);
 /// The maximum number of concurrent delivery attempts for each Raft group of the message log.
 const ATTEMPTS: usize = 64;
 /// The maximum number of concurrent attempts per receiver. At this limit no more of its deliveries
@@ -84,45 +73,11 @@ pub struct DeliveryAttempt {
     pub age: Duration,
 }
 
-/// The outcome of an attempt.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DeliveryOutcome {
-    /// The receiver has the delivery, or does not exist any more.
-    Done,
-    /// The delivery is not due yet and must be tried again. This attempt does not count.
-    Again {
-        /// The delay before the next attempt.
-        after: Duration,
-    },
-    /// The attempt failed, and must be retried.
-    Retry {
-        /// The delay before the next attempt.
-        after: Duration,
-        /// The reason, for operators.
-        reason: String,
-    },
-    /// The delivery failed permanently. If it is stored in the message log, it is kept there for a
-    /// redrive. Sending it to a dead-letter queue is up to the service.
-    Failed {
-        /// The reason, for operators.
-        reason: String,
-    },
-}
-
 /// A service's delivery handler, which performs one attempt in the context of the account that owns
 /// the receiver.
 pub type DeliverFn = for<'a> fn(&'a Context, &'a DeliveryAttempt) -> DeliveryFuture<'a>;
 /// The future of an attempt.
 pub type DeliveryFuture<'a> = Pin<Box<dyn Future<Output = DeliveryOutcome> + Send + 'a>>;
-
-/// A delivery that this gateway has leased.
-struct LeasedDelivery {
-    service: String,
-    trace: String,
-    /// Why the delivery failed permanently before it was written to the log.
-    refusal: Option<String>,
-    attempt: DeliveryAttempt,
-}
 
 impl Context {
     /// Runs the first attempt of a delivery, and stores the delivery in the message log if it needs
@@ -143,13 +98,24 @@ impl Context {
         // Drop the caller's identity, so that the first attempt has no more permissions than the
         // retries.
         let anonymous = self.in_account(self.account());
-        let (after, failure, is_rejected) =
-            match attempt_with_timeout(&anonymous, deliver, &attempt).await {
-                DeliveryOutcome::Done => return Ok(()),
-                DeliveryOutcome::Again { after } => (after, None, false),
-                DeliveryOutcome::Retry { after, reason } => (after, Some(reason), false),
-                DeliveryOutcome::Failed { reason } => (Duration::ZERO, Some(reason), true),
-            };
+        let outcome = attempt_with_timeout(&anonymous, deliver, &attempt).await;
+        let reporter = self.reporter(delivery.service, &attempt.to);
+        // A rejected delivery is reported when a gateway leases it from the log.
+        let is_rejected = matches!(outcome, DeliveryOutcome::Failed { .. });
+        if !is_rejected {
+            reporter.outcome(&outcome);
+        }
+        let (after, failure) = match &outcome {
+            DeliveryOutcome::Done
+            | DeliveryOutcome::Filtered
+            | DeliveryOutcome::DeadLettered { .. }
+            | DeliveryOutcome::Dropped { .. } => return Ok(()),
+            DeliveryOutcome::Again { after } | DeliveryOutcome::Interrupted { after, .. } => {
+                (*after, None)
+            }
+            DeliveryOutcome::Retry { after, reason } => (*after, Some(reason.clone())),
+            DeliveryOutcome::Failed { reason } => (Duration::ZERO, Some(reason.clone())),
+        };
         let earlier = u32::from(failure.is_some());
         let retained = DeliveryDetails {
             trace: self.request.trace_id.clone(),
@@ -160,7 +126,10 @@ impl Context {
         if is_rejected {
             let message = self.outgoing(attempt.id, delivery, &retained, after)?;
             let keeping = self.platform.messages().append_optional(message);
-            drop(select(keeping, pin!(self.platform.wait(RECORD_MAX))).await);
+            let timeout = self.platform.wait(RECORD_MAX);
+            if !matches!(select(keeping, timeout).await, Either::Left((Ok(()), _))) {
+                reporter.outcome(&outcome);
+            }
             return Ok(());
         }
         self.hand_over(attempt.id, delivery, &retained, after).await
@@ -255,209 +224,79 @@ async fn attempt_with_timeout(
 /// Processes the deliveries in the message log. Every gateway runs this for its whole lifetime.
 /// `find` returns a service's delivery handler.
 pub async fn work(cx: &Context, find: impl Fn(&str) -> Option<DeliverFn> + Sync) {
-    let groups = loop {
-        match cx.platform.messages().groups().await {
-            Ok(groups) => break groups,
-            Err(_) => cx.platform.wait(PAUSE).await,
-        }
-    };
-    join_all((0..groups).map(|group| serve(cx, group, &find))).await;
+    consume(cx, &DeliveryConsumer(&find)).await;
 }
 
-/// Processes the deliveries in one Raft group of the message log.
-async fn serve(cx: &Context, group: u32, find: &(impl Fn(&str) -> Option<DeliverFn> + Sync)) {
-    let mut attempts = FuturesUnordered::new();
-    let mut busy: BTreeMap<Target, usize> = BTreeMap::new();
-    loop {
-        let available = ATTEMPTS.saturating_sub(attempts.len());
-        let is_full = |(target, count): (&Target, &usize)| {
-            (*count >= ATTEMPTS_OF_ONE).then(|| target.clone())
+/// The consumer of deliveries. Its function returns a service's delivery handler.
+pub(crate) struct DeliveryConsumer<'a>(pub(crate) &'a (dyn Fn(&str) -> Option<DeliverFn> + Sync));
+
+/// Returns the sending service and the receiver of a delivery.
+fn service_and_receiver(target: &Target) -> (&str, &str) {
+    let name = target.key.name.as_str();
+    name.split_once('/').unwrap_or((DELIVERIES, name))
+}
+
+#[async_trait]
+impl Consumer for DeliveryConsumer<'_> {
+    fn options(&self) -> ConsumerOptions {
+        ConsumerOptions {
+            kind: DELIVERIES,
+            lease: LEASE,
+            renew_every: None,
+            attempts: ATTEMPTS,
+            attempts_per_target: ATTEMPTS_OF_ONE,
+        }
+    }
+
+    fn name<'a>(&self, target: &'a Target) -> &'a str {
+        service_and_receiver(target).0
+    }
+
+    async fn handle(&self, cx: &Context, leased: &QueueLease) -> DeliveryOutcome {
+        let message = &leased.message;
+        let retained: DeliveryDetails = match message.details.read() {
+            Ok(retained) => retained,
+            Err(error) => return DeliveryOutcome::unreadable(&error),
         };
-        let skip = busy.iter().filter_map(is_full).collect();
-        let mut leasing = pin!(next(cx, group, available, skip).fuse());
-        let leased = loop {
-            select! {
-                leased = leasing => break leased,
-                target = attempts.select_next_some() => mark_attempt_done(&mut busy, &target),
-            }
+        let since = message.progress.counted_from;
+        // A redrive resets the attempt count, and overrides an earlier rejection.
+        let is_redriven = since > message.accepted;
+        let is_rejected = retained.is_refused && !is_redriven;
+        if let Some(reason) = retained.failure.filter(|_| is_rejected) {
+            return DeliveryOutcome::Failed { reason };
+        }
+        let (service, to) = service_and_receiver(&message.target);
+        let Some(deliver) = (self.0)(service) else {
+            return unknown(service, cx.platform.unix_ms().saturating_sub(since.0));
         };
-        for one in leased {
-            *busy.entry(one.message.target.clone()).or_default() += 1;
-            attempts.push(run_attempt(cx, one, find));
-        }
+        let earlier = if is_redriven { 0 } else { retained.earlier };
+        let leased_at = match message.phase {
+            MessagePhase::Leased { until, .. } => until.0.saturating_sub(LEASE.as_secs() * 1_000),
+            _ => since.0,
+        };
+        let attempt = DeliveryAttempt {
+            id: message.id.clone(),
+            to: to.to_owned(),
+            details: retained.details,
+            payload: leased.payload.clone(),
+            number: earlier.saturating_add(message.progress.attempts),
+            age: Duration::from_millis(leased_at.saturating_sub(since.0)),
+        };
+        let mut cx = cx.clone();
+        cx.request.trace_id = retained.trace;
+        attempt_with_timeout(&cx, deliver, &attempt).await
     }
 }
 
-/// Records that an attempt for a target has completed.
-fn mark_attempt_done(busy: &mut BTreeMap<Target, usize>, target: &Target) {
-    if let Some(count) = busy.get_mut(target) {
-        *count = count.saturating_sub(1);
-    }
-    busy.retain(|_, count| *count > 0);
-}
-
-/// Leases the next deliveries. There may be none.
-async fn next(
-    cx: &Context,
-    group: u32,
-    available: usize,
-    skip: BTreeSet<Target>,
-) -> Vec<QueueLease> {
-    if available == 0 {
-        cx.platform.wait(SHORT_WAIT).await;
-        return Vec::new();
-    }
-    let wait = if skip.is_empty() { WAIT } else { SHORT_WAIT };
-    let requested = LeaseRequest {
-        from: LeaseSource::Group {
-            number: group,
-            kind: DELIVERIES.to_owned(),
-            skip,
-        },
-        count: u32::try_from(available).unwrap_or(u32::MAX),
-        lease: LEASE,
-        wait,
-    };
-    match cx.platform.messages().lease(requested).await {
-        Ok(leased) => leased,
-        Err(_) => {
-            cx.platform.wait(PAUSE).await;
-            Vec::new()
-        }
-    }
-}
-
-/// Runs one attempt and reports its outcome to the log. Returns the target.
-async fn run_attempt(
-    cx: &Context,
-    leased: QueueLease,
-    find: &(impl Fn(&str) -> Option<DeliverFn> + Sync),
-) -> Target {
-    let message = &leased.message;
-    let step = match outcome(cx, &leased, find).await {
-        DeliveryOutcome::Done => MessageStep::End {
-            end: MessageOutcome::Delivered("Success".to_owned()),
-            failed: false,
-            counts: true,
-        },
-        DeliveryOutcome::Failed { reason } => MessageStep::End {
-            end: MessageOutcome::Delivered(reason),
-            failed: true,
-            counts: true,
-        },
-        DeliveryOutcome::Again { after } => requeue_step(cx, after, None),
-        DeliveryOutcome::Retry { after, reason } => requeue_step(cx, after, Some(reason)),
-    };
-    let lease = message.lease_id();
-    let change = [MessageChange { lease, step }];
-    // If the outcome does not reach the log, the delivery is retried when its lease expires.
-    drop(cx.platform.messages().change(leased.group, &change).await);
-    leased.message.target
-}
-
-/// Returns the step that requeues a delivery for its next attempt. Without a reason, no attempt is
-/// counted.
-fn requeue_step(cx: &Context, after: Duration, reason: Option<String>) -> MessageStep {
-    let after_ms = u64::try_from(after.as_millis()).unwrap_or(u64::MAX);
-    MessageStep::Return {
-        due: UnixMs(cx.platform.unix_ms().saturating_add(after_ms)),
-        counts: reason.is_some(),
-        reason,
-    }
-}
-
-async fn outcome(
-    cx: &Context,
-    leased: &QueueLease,
-    find: &(impl Fn(&str) -> Option<DeliverFn> + Sync),
-) -> DeliveryOutcome {
-    let message = &leased.message;
-    let Some(owed) = decode_delivery(leased) else {
-        return unknown(cx, message, "The delivery cannot be read.".to_owned());
-    };
-    if let Some(reason) = owed.refusal {
-        return failed(reason);
-    }
-    let Some(deliver) = find(&owed.service) else {
-        let text = format!("This release has no service {}.", owed.service);
-        return unknown(cx, message, text);
-    };
-    let mut cx = cx.in_account(&message.target.account);
-    cx.request.trace_id = owed.trace;
-    attempt_with_timeout(&cx, deliver, &owed.attempt).await
-}
-
-fn failed(reason: String) -> DeliveryOutcome {
-    DeliveryOutcome::Failed { reason }
-}
-
-/// Returns the outcome for a delivery that this release cannot handle: it is left for a gateway of
-/// another release, and eventually abandoned.
-fn unknown(cx: &Context, message: &Message, reason: String) -> DeliveryOutcome {
-    let since = message.progress.counted_from.0;
-    if cx.platform.unix_ms().saturating_sub(since) > UNKNOWN_MAX_MS {
-        return failed(reason);
+/// Returns the outcome for a delivery of a service that this release lacks: it is left for a gateway
+/// of another release, and eventually abandoned.
+fn unknown(service: &str, age_ms: u64) -> DeliveryOutcome {
+    let reason = format!("This release has no service {service}.");
+    if age_ms > UNKNOWN_MAX_MS {
+        return DeliveryOutcome::Failed { reason };
     }
     let after = AFTER_UNKNOWN;
     DeliveryOutcome::Retry { after, reason }
-}
-
-/// Decodes a leased delivery.
-fn decode_delivery(leased: &QueueLease) -> Option<LeasedDelivery> {
-    let message = &leased.message;
-    let (service, to) = message.target.key.name.split_once('/')?;
-    let retained: DeliveryDetails = message.details.read().ok()?;
-    let since = message.progress.counted_from;
-    // A redrive resets the attempt count.
-    let is_redriven = since > message.accepted;
-    let earlier = if is_redriven { 0 } else { retained.earlier };
-    let leased_at = match message.phase {
-        crate::messages::MessagePhase::Leased { until, .. } => {
-            let lease_ms = u64::try_from(LEASE.as_millis()).unwrap_or(u64::MAX);
-            until.0.saturating_sub(lease_ms)
-        }
-        _ => since.0,
-    };
-    let attempt = DeliveryAttempt {
-        id: message.id.clone(),
-        to: to.to_owned(),
-        details: retained.details,
-        payload: leased.payload.clone(),
-        number: earlier.saturating_add(message.progress.attempts),
-        age: Duration::from_millis(leased_at.saturating_sub(since.0)),
-    };
-    let is_rejected = retained.is_refused && !is_redriven;
-    Some(LeasedDelivery {
-        service: service.to_owned(),
-        trace: retained.trace,
-        refusal: retained.failure.filter(|_| is_rejected),
-        attempt,
-    })
-}
-
-/// Runs the deliveries that are due now, and any that they cause. For tests on the in-memory
-/// platform.
-pub(crate) async fn run_due_deliveries(
-    cx: &Context,
-    find: impl Fn(&str) -> Option<DeliverFn> + Sync,
-) {
-    loop {
-        let requested = LeaseRequest {
-            from: LeaseSource::Group {
-                number: 0,
-                kind: DELIVERIES.to_owned(),
-                skip: Default::default(),
-            },
-            count: 1,
-            lease: LEASE,
-            wait: Duration::ZERO,
-        };
-        let leased = cx.platform.messages().lease(requested).await;
-        let Some(one) = leased.ok().and_then(|mut leased| leased.pop()) else {
-            return;
-        };
-        run_attempt(cx, one, &find).await;
-    }
 }
 
 #[cfg(test)]
@@ -465,6 +304,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use super::*;
+    use crate::consumer::{ConsumerMetrics, consume_due};
     use crate::{InMemoryPlatform, Invocation, InvocationOutput, Service, run};
 
     const RECEIVER: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
@@ -502,6 +342,33 @@ mod tests {
                 other => failed(format!("{other:?}")),
             }
         })
+    }
+
+    fn failed(reason: String) -> DeliveryOutcome {
+        DeliveryOutcome::Failed { reason }
+    }
+
+    async fn run_due_deliveries(cx: &Context, find: impl Fn(&str) -> Option<DeliverFn> + Sync) {
+        consume_due(cx, &DeliveryConsumer(&find)).await;
+    }
+
+    #[test]
+    fn an_unreadable_delivery_is_counted_as_dropped_and_keeps_its_reason() {
+        let account = "123456789012".parse().unwrap();
+        let (memory, _) = receiver(1);
+        let cx = memory.context(&account);
+        let retained = DeliveryDetails::new(0, delivery().details);
+        let message = cx.outgoing("id".to_owned(), delivery(), &retained, Duration::ZERO);
+        let message = OutgoingMessage {
+            details: JsonBody::from_value(&"secret").unwrap(),
+            ..message.unwrap()
+        };
+        run(cx.platform.messages().append(message)).unwrap();
+        run(memory.run_deliveries(&account));
+        let metrics = cx.part::<ConsumerMetrics>();
+        assert_eq!(metrics.count(delivery().service, "dropped"), 1);
+        let reason = memory.redrive().concat();
+        assert!(reason.contains("cannot be read") && !reason.contains("secret"));
     }
 
     fn delivery() -> Delivery {

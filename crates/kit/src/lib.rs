@@ -18,6 +18,7 @@
 //!   caller.
 //! - [`Target`]: messages to the resource of an ARN.
 //! - [`Context::deliver`]: deliveries that survive the loss of any machine.
+//! - [`consumer`]: the loop that processes the message log, and the outcomes of messages.
 //! - [`timers`]: delayed messages that are rebuilt from their documents.
 //! - [`messages`]: the message log, for services that store messages themselves.
 //! - [`Context::count`]: CloudWatch metrics.
@@ -35,6 +36,7 @@ mod caller;
 pub mod cloudformation;
 mod components;
 mod conditions;
+pub mod consumer;
 mod context;
 mod counters;
 pub mod deliveries;

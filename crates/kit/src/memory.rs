@@ -22,12 +22,14 @@ use http::{Request, Response};
 use serde_json::{Map, Value};
 
 use crate::cloudformation::ResourceTypes;
+use crate::consumer::{ConsumerMetrics, consume_due};
+use crate::deliveries::DeliveryConsumer;
 use crate::memory_log::InMemoryMessageLog;
 use crate::messages::Messages;
 use crate::{
     CallError, Caller, Context, Counters, Directory, InputMembers, Invocation, InvocationOutput,
     Mirror, NewDocument, NodeComponents, Permissions, Platform, RequestInfo, Service, ServiceCall,
-    Signer, Tags, TransactionBuilder, WatchedKind, deliveries,
+    Signer, Tags, TransactionBuilder, WatchedKind,
 };
 
 /// A fake function in a test: maps a payload to a response.
@@ -93,14 +95,14 @@ impl InMemoryPlatform {
         external: impl Fn(&str, Request<Bytes>) -> Response<Bytes> + Send + Sync + 'static,
     ) -> Arc<Self> {
         let watched: Vec<WatchedKind> = services.iter().flat_map(Service::watched).collect();
-        let counters = Arc::new(Counters::default());
+        let parts = NodeComponents::default()
+            .with(Arc::new(Counters::default()))
+            .with(Arc::new(ConsumerMetrics::default()));
         let memory = Self {
             mirror: Mirror::new(watched),
             parts: services
                 .iter()
-                .fold(NodeComponents::default().with(counters), |parts, one| {
-                    one.with_parts(parts)
-                }),
+                .fold(parts, |parts, one| one.with_parts(parts)),
             resource_types: ResourceTypes::new(services.iter().filter_map(Service::provider)),
             services,
             external: Some(Box::new(external)),
@@ -208,7 +210,7 @@ impl InMemoryPlatform {
             let service = self.services.iter().find(|one| one.model.client == name);
             service.and_then(Service::deliver)
         };
-        deliveries::run_due_deliveries(&self.context(account), find).await;
+        consume_due(&self.context(account), &DeliveryConsumer(&find)).await;
     }
 
     /// Adds a function to the account.

@@ -421,7 +421,7 @@ impl Context {
         else {
             return Ok(());
         };
-        let status = if code.starts_with("Internal") {
+        let status = if code.starts_with("Internal") || code.starts_with("ServiceUnavailable") {
             500
         } else {
             400

@@ -101,18 +101,12 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
     Box::pin(async move {
         let owed = match attempt.details.read::<AlarmDelivery>() {
             Ok(owed) => owed,
-            Err(error) => {
-                return DeliveryOutcome::Failed {
-                    reason: error.to_string(),
-                };
-            }
+            Err(error) => return DeliveryOutcome::unreadable(&error),
         };
         match owed {
             AlarmDelivery::Tick { at_s } => match ticks::tick(cx, at_s).await {
                 Ok(()) => DeliveryOutcome::Done,
-                Err(_) => DeliveryOutcome::Again {
-                    after: AFTER_FAILURE,
-                },
+                Err(error) => DeliveryOutcome::interrupted(AFTER_FAILURE, error),
             },
             AlarmDelivery::Event(change) => match wait(cx, &change, attempt.age).await {
                 Some(outcome) => outcome,
@@ -138,11 +132,7 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
 async fn wait(cx: &Context, change: &AlarmStateChange, age: Duration) -> Option<DeliveryOutcome> {
     let found = match cx.get::<Alarm>(&change.name).await {
         Ok(found) => found,
-        Err(_) => {
-            return Some(DeliveryOutcome::Again {
-                after: AFTER_FAILURE,
-            });
-        }
+        Err(error) => return Some(DeliveryOutcome::interrupted(AFTER_FAILURE, error)),
     };
     if found.is_some_and(|found| found.value.changes.contains(&change.id)) {
         return None;
@@ -151,7 +141,7 @@ async fn wait(cx: &Context, change: &AlarmStateChange, age: Duration) -> Option<
     Some(if age < STORED_WITHIN {
         DeliveryOutcome::Again { after }
     } else {
-        DeliveryOutcome::Done
+        DeliveryOutcome::dropped("The alarm was deleted, or does not have this state change.")
     })
 }
 

@@ -286,8 +286,10 @@ impl TimerSource for Connection {
 
 /// Requests the first token of a connection, and records the result.
 pub(crate) async fn attempt(cx: &Context, name: &str, number: u32) -> DeliveryOutcome {
-    let Ok(Some(found)) = cx.get::<Connection>(name).await else {
-        return DeliveryOutcome::Done;
+    let found = match cx.get::<Connection>(name).await {
+        Ok(Some(found)) => found,
+        Ok(None) => return DeliveryOutcome::Done,
+        Err(error) => return DeliveryOutcome::interrupted(AUTHORIZING, error),
     };
     let token = async { http::token(cx, &credentials(cx, &found.value).await?).await };
     let state = match token.await {
@@ -308,7 +310,7 @@ pub(crate) async fn attempt(cx: &Context, name: &str, number: u32) -> DeliveryOu
     });
     match noted.await {
         Ok(_) => DeliveryOutcome::Done,
-        Err(_) => DeliveryOutcome::Again { after: AUTHORIZING },
+        Err(error) => DeliveryOutcome::interrupted(AUTHORIZING, error),
     }
 }
 

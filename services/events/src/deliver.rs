@@ -110,14 +110,17 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
                 return connections::attempt(cx, &connection, attempt.number).await;
             }
             Ok(EventDelivery::Replay { name }) => return replays::attempt(cx, &name).await,
-            Err(_) => return failed("The delivery cannot be read.".to_owned()),
+            Err(error) => return DeliveryOutcome::unreadable(&error),
+        };
+        let Ok(input) = str::from_utf8(&attempt.payload) else {
+            return failed("The input of the target is not UTF-8.".to_owned());
         };
         let sending = TargetDelivery {
             cx,
             rule_arn: rule_arn(cx, &rule),
             rule: &rule,
             target: &target,
-            input: str::from_utf8(&attempt.payload).unwrap_or_default(),
+            input,
             buses,
         };
         sending.attempt(attempt).await
@@ -197,7 +200,9 @@ impl TargetDelivery<'_> {
         };
         let letter = self.dead_letter(&failure, attempt.number, exhausted);
         match self.send_as_service(queue, letter).await {
-            Ok(()) => DeliveryOutcome::Done,
+            Ok(()) => DeliveryOutcome::DeadLettered {
+                reason: failure.to_string(),
+            },
             Err(error) if error.is_retryable() => DeliveryOutcome::Retry {
                 after: AFTER_DEAD_LETTERS,
                 reason: error.to_string(),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
+use hearth_kit::deliveries::DeliveryOutcome;
 use hearth_kit::{Context, Error, pattern};
 use hearth_traces::ServiceSegment;
 use serde_json::Value;
@@ -13,7 +14,7 @@ use crate::input::{MatchedRule, input};
 use crate::model::{KinesisParameters, Target};
 use crate::names::{DEFAULT, bus_arn, rule_arn};
 use crate::routes::RuleCache;
-use crate::{archives, deliver, metrics, paths};
+use crate::{MODEL, archives, deliver, metrics, paths};
 
 /// The number of rules whose targets receive an event concurrently.
 const AT_ONCE: usize = 64;
@@ -40,6 +41,8 @@ pub(crate) async fn publish(
 ) -> Result<(), Error> {
     if bus != DEFAULT && home.watched::<Bus>(bus).is_none() && home.get::<Bus>(bus).await?.is_none()
     {
+        let outcome = DeliveryOutcome::dropped("The event bus does not exist.");
+        home.reporter(MODEL.client, bus).outcome(&outcome);
         return Ok(());
     }
     let segment = ServiceSegment::if_sampled(home);
@@ -67,6 +70,10 @@ async fn route(
     let mut rules = home.part::<RuleCache>().matching(home, bus, &form);
     let is_selected = |arn: &String| way.rules.is_empty() || way.rules.contains(arn);
     rules.retain(|rule| is_selected(&rule_arn(home, &rule.name)));
+    if rules.is_empty() {
+        home.reporter(MODEL.client, bus)
+            .outcome(&DeliveryOutcome::Filtered);
+    }
     let found = PublishedEvent {
         event: &value,
         text: &text,
@@ -108,6 +115,10 @@ impl PublishedEvent<'_> {
         };
         let sending = rule.rule.targets.iter().map(|target| async {
             let Some(input) = input(target, self.event, self.text, matched) else {
+                let reason = "The output of the input transformer is not JSON or is too large.";
+                let outcome = DeliveryOutcome::dropped(reason);
+                home.reporter(MODEL.client, &rule.name).outcome(&outcome);
+                metrics::count(home, &rule.name, &["FailedInvocations"]);
                 return Ok(());
             };
             let target = Target {

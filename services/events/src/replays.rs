@@ -9,9 +9,7 @@ use std::time::Duration;
 
 use hearth_core::ids::UnixMs;
 use hearth_kit::deliveries::{Delivery, DeliveryOutcome};
-use hearth_kit::messages::{
-    LeaseRequest, LeaseSource, MessageChange, MessageStep, QueueLease, Target,
-};
+use hearth_kit::messages::{LeaseRequest, LeaseSource, MessageStep, QueueLease, Target};
 use hearth_kit::timers::{Timer, TimerMessage, TimerSource};
 use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers};
 
@@ -157,7 +155,7 @@ pub(crate) async fn attempt(cx: &Context, name: &str) -> DeliveryOutcome {
         Ok(false) => DeliveryOutcome::Again {
             after: Duration::ZERO,
         },
-        Err(_) => DeliveryOutcome::Again { after: PAUSE },
+        Err(error) => DeliveryOutcome::interrupted(PAUSE, error),
     }
 }
 
@@ -242,7 +240,16 @@ async fn play_some(
     for one in &batch {
         last_ms = last_ms.max(play(cx, name, replay, one).await?);
     }
-    release_events(cx, &batch).await?;
+    let release = MessageStep::Return {
+        due: UnixMs(cx.platform.unix_ms()),
+        counts: false,
+        reason: None,
+    };
+    let reporter = cx.reporter(MODEL.client, name);
+    reporter
+        .settle(&batch, &release)
+        .await
+        .map_err(log_failure)?;
     Ok((u64::try_from(batch.len()).unwrap_or(u64::MAX), last_ms))
 }
 
@@ -253,8 +260,13 @@ async fn play(
     replay: &Replay,
     leased: &QueueLease,
 ) -> Result<Option<u64>, Error> {
-    let Ok(mut event) = hearth_core::json::from_slice::<Event>(&leased.payload) else {
-        return Ok(None);
+    let mut event = match hearth_core::json::from_slice::<Event>(&leased.payload) {
+        Ok(event) => event,
+        Err(error) => {
+            let outcome = DeliveryOutcome::unreadable(&error);
+            cx.reporter(MODEL.client, name).outcome(&outcome);
+            return Ok(None);
+        }
     };
     let at = event::unix_ms(&event.time).unwrap_or_default();
     if !(replay.from_ms..=replay.to_ms).contains(&at) {
@@ -268,24 +280,6 @@ async fn play(
     };
     publish(cx, &bus.name, &event, &way).await?;
     Ok(Some(at))
-}
-
-/// Releases events back to the archive.
-async fn release_events(cx: &Context, batch: &[QueueLease]) -> Result<(), Error> {
-    let due = UnixMs(cx.platform.unix_ms());
-    for one in batch {
-        let change = [MessageChange {
-            lease: one.message.lease_id(),
-            step: MessageStep::Return {
-                due,
-                counts: false,
-                reason: None,
-            },
-        }];
-        let changed = cx.platform.messages().change(one.group, &change).await;
-        changed.map_err(log_failure)?;
-    }
-    Ok(())
 }
 
 /// Completes a replay, and frees the archive for the next one.

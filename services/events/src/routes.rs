@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use hearth_core::ids::AccountId;
+use hearth_kit::deliveries::DeliveryOutcome;
 use hearth_kit::pattern::{NormalizedEvent, PatternIndex};
 use hearth_kit::{Context, VersionMarker};
-use tracing::warn;
 
 use crate::documents::{Rule, RuleView};
-use crate::metrics;
+use crate::{MODEL, metrics};
 
 /// The maximum number of accounts whose rules a gateway caches. When it is exceeded, the whole
 /// cache is cleared.
@@ -54,9 +54,9 @@ impl RuleCache {
             let pattern = rule.pattern.as_ref();
             let matched = pattern.map_or(Ok(false), |pattern| pattern.matches(event));
             matched.unwrap_or_else(|_| {
-                let (account, name) = (cx.account(), &rule.name);
-                warn!(%account, rule = %name, "an event is too large for the pattern of a rule");
-                metrics::count(cx, name, &["FailedInvocations"]);
+                let outcome = DeliveryOutcome::dropped("The event is too large for the pattern.");
+                cx.reporter(MODEL.client, &rule.name).outcome(&outcome);
+                metrics::count(cx, &rule.name, &["FailedInvocations"]);
                 false
             })
         };

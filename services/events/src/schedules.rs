@@ -79,9 +79,7 @@ fn next_tick(name: &str, rule: &Rule, after_ms: u64) -> Result<Option<Timer>, Er
 /// Sends the event of a tick to the rule's targets.
 pub(crate) async fn fire_tick(cx: &Context, tick: &RuleTick) -> DeliveryOutcome {
     let fired = fire(cx, tick).await;
-    fired.unwrap_or(DeliveryOutcome::Again {
-        after: AFTER_FAILURE,
-    })
+    fired.unwrap_or_else(|error| DeliveryOutcome::interrupted(AFTER_FAILURE, error))
 }
 
 async fn fire(cx: &Context, tick: &RuleTick) -> Result<DeliveryOutcome, Error> {

@@ -10,11 +10,8 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use hearth_core::Arn;
 use hearth_core::ids::UnixMs;
-use hearth_core::limits::MESSAGE_CHANGES_MAX;
 use hearth_kit::deliveries::{DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
-use hearth_kit::messages::{
-    LeaseRequest, LeaseSource, MessageChange, MessageStep, QueueLease, Target,
-};
+use hearth_kit::messages::{LeaseRequest, LeaseSource, MessageStep, QueueLease, Target};
 use hearth_kit::{Context, StoredDocument};
 use http::Request;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -27,6 +24,9 @@ use crate::records::unpack;
 use crate::transform::{FailedRecord, TransformOutput, transform};
 use crate::{PRINCIPAL, arn};
 
+/// The consumer under which the outcomes of records are counted. Those of whole objects are counted
+/// under the service's name.
+const RECORDS: &str = "firehose/records";
 /// How long leased records are hidden from other gateways. It is longer than a delivery attempt may
 /// take.
 const LEASE: Duration = Duration::from_mins(1);
@@ -97,7 +97,10 @@ async fn flush(cx: &Context, attempt: &DeliveryAttempt) -> Result<DeliveryOutcom
     let name = &attempt.to;
     let found = cx.get::<Stream>(name).await;
     let found = found.map_err(|error| error.message().to_owned())?;
-    let id = attempt.details.read::<String>().unwrap_or_default();
+    let id = match attempt.details.read::<String>() {
+        Ok(id) => id,
+        Err(error) => return Ok(DeliveryOutcome::unreadable(&error)),
+    };
     let Some(found) = found.filter(|found| found.value.id == id) else {
         return Ok(DeliveryOutcome::Done);
     };
@@ -108,7 +111,7 @@ async fn flush(cx: &Context, attempt: &DeliveryAttempt) -> Result<DeliveryOutcom
         let counts = cx.platform.messages().count(&buffer).await;
         // Try again later if records are still leased, because the gateway that leased them may
         // have failed.
-        return Ok(if counts.is_ok_and(|counts| counts.leased > 0) {
+        return Ok(if counts.map_err(|error| error.message)?.leased > 0 {
             DeliveryOutcome::Again {
                 after: AFTER_FAILURE,
             }
@@ -120,7 +123,12 @@ async fn flush(cx: &Context, attempt: &DeliveryAttempt) -> Result<DeliveryOutcom
         release_records(cx, &leased, failure.is_of_function).await;
         return Err(failure.reason);
     }
-    change(cx, &leased, &MessageStep::Delete { in_time: false }).await?;
+    let (reporter, delete) = (
+        cx.reporter(RECORDS, name),
+        MessageStep::Delete { in_time: false },
+    );
+    let deleted = reporter.settle(&leased, &delete).await;
+    deleted.map_err(|error| error.message)?;
     Ok(if is_full {
         DeliveryOutcome::Again {
             after: Duration::ZERO,
@@ -187,23 +195,11 @@ async fn release_records(cx: &Context, leased: &[QueueLease], counts: bool) {
         counts,
         reason: None,
     };
-    drop(change(cx, leased, &step).await);
-}
-
-async fn change(cx: &Context, leased: &[QueueLease], step: &MessageStep) -> Result<(), String> {
-    let Some(group) = leased.first().map(|one| one.group) else {
-        return Ok(());
-    };
-    for some in leased.chunks(MESSAGE_CHANGES_MAX) {
-        let changes = some.iter().map(|one| MessageChange {
-            lease: one.message.lease_id(),
-            step: step.clone(),
-        });
-        let changes: Vec<MessageChange> = changes.collect();
-        let changed = cx.platform.messages().change(group, &changes).await;
-        changed.map_err(|error| error.message)?;
+    if let Some(first) = leased.first() {
+        let reporter = cx.reporter(RECORDS, &first.message.target.key.name);
+        // A failure is reported.
+        drop(reporter.settle(leased, &step).await);
     }
-    Ok(())
 }
 
 /// Invokes the stream's Lambda function to transform records. If the last attempt fails too, all
@@ -250,7 +246,7 @@ async fn deliver(
         .map_or(1, |one| one.message.progress.attempts);
     let packed = leased.iter().map(|one| one.payload.clone());
     let records: Vec<Bytes> = packed.flat_map(unpack).collect();
-    let function = destination.function();
+    let (count, function) = (records.len(), destination.function());
     let stream = arn(cx.scope(), &found.name);
     let changed = match &function {
         None => TransformOutput {
@@ -267,9 +263,13 @@ async fn deliver(
         let whole = changed.records.iter().flat_map(|record| [record, end]);
         write(cx, found, destination, None, whole.collect()).await?;
     }
-    if changed.failed.is_empty() {
+    let reporter = cx.reporter(RECORDS, &found.name);
+    let filtered = count.saturating_sub(changed.records.len() + changed.failed.len());
+    reporter.outcomes(&DeliveryOutcome::Done, changed.records.len());
+    reporter.outcomes(&DeliveryOutcome::Filtered, filtered);
+    let Some(reason) = changed.failed.first().map(|one| one.code.to_owned()) else {
         return Ok(());
-    }
+    };
     let lines = changed.failed.iter().map(|one| {
         let line = json!({
             "attemptsMade": number,
@@ -284,6 +284,7 @@ async fn deliver(
     let lines: Vec<Vec<u8>> = lines.collect();
     let parts = lines.iter().map(Vec::as_slice).collect();
     write(cx, found, destination, Some("processing-failed"), parts).await?;
+    reporter.outcomes(&DeliveryOutcome::DeadLettered { reason }, lines.len());
     Ok(())
 }
 

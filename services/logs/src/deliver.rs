@@ -122,16 +122,13 @@ pub(super) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
     Box::pin(async move {
         let log_delivery = match attempt.details.read::<LogDelivery>() {
             Ok(log_delivery) => log_delivery,
-            Err(error) => {
-                let reason = error.to_string();
-                return DeliveryOutcome::Failed { reason };
-            }
+            Err(error) => return DeliveryOutcome::unreadable(&error),
         };
         match send(cx, &log_delivery, &attempt.payload).await {
             Ok(()) => DeliveryOutcome::Done,
             // Drop the delivery if the function or stream was deleted, because retries for it would
             // only fill the message log.
-            Err(failure) if failure.is_not_found() => DeliveryOutcome::Done,
+            Err(failure) if failure.is_not_found() => DeliveryOutcome::dropped(failure),
             Err(failure) if failure.is_retryable() && attempt.age < TRIED => {
                 DeliveryOutcome::Retry {
                     after: Duration::from_secs(PAUSE_MAX_S.min(1_u64 << attempt.number.min(16))),

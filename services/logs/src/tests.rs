@@ -226,7 +226,11 @@ fn nothing_waits_for_a_deleted_subscriber() {
         number: 1,
         age: Duration::ZERO,
     };
-    assert_eq!(run(deliver::attempt(&cx, &attempt)), DeliveryOutcome::Done);
+    let outcome = run(deliver::attempt(&cx, &attempt));
+    assert!(
+        matches!(outcome, DeliveryOutcome::Dropped { .. }),
+        "{outcome:?}"
+    );
 }
 
 #[test]

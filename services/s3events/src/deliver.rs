@@ -111,8 +111,9 @@ fn delivery(name: &str, event: &ObjectEvent, to: &str, message: &Value) -> Resul
 /// Attempts a delivery.
 pub(crate) fn deliver<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     Box::pin(async move {
-        let Ok(details) = attempt.details.read::<S3EventDelivery>() else {
-            return failed("The details cannot be read.".to_owned());
+        let details = match attempt.details.read::<S3EventDelivery>() {
+            Ok(details) => details,
+            Err(error) => return DeliveryOutcome::unreadable(&error),
         };
         if attempt.to == RESTORATION {
             return restoration(cx, &details.bucket, attempt).await;
@@ -144,13 +145,12 @@ fn failed(reason: String) -> DeliveryOutcome {
 /// Checks whether a restore has completed, and if so delivers its event.
 async fn restoration(cx: &Context, name: &str, attempt: &DeliveryAttempt) -> DeliveryOutcome {
     let event: Result<ObjectEvent, _> = hearth_core::json::from_slice(&attempt.payload);
-    let again = DeliveryOutcome::Again {
-        after: Duration::from_mins(1),
-    };
+    let after = Duration::from_mins(1);
     let (event, bucket) = match (event, BucketNotifications::load(cx, name).await) {
         (Ok(event), Ok(Some(bucket))) => (event, bucket),
-        (Ok(_), Err(_)) => return again,
-        _ => return DeliveryOutcome::Done,
+        (Ok(_), Ok(None)) => return DeliveryOutcome::Filtered,
+        (Ok(_), Err(error)) => return DeliveryOutcome::interrupted(after, error),
+        (Err(error), _) => return DeliveryOutcome::unreadable(&error),
     };
     let version = event.object.version.as_deref();
     let object = follow::object(cx, name, &event.key, version).await;
@@ -164,14 +164,16 @@ async fn restoration(cx: &Context, name: &str, attempt: &DeliveryAttempt) -> Del
             at_ms: cx.platform.unix_ms(),
             ..event
         };
-        if deliver_events(cx, name, &bucket, &[event]).await.is_ok() {
-            return DeliveryOutcome::Done;
+        match deliver_events(cx, name, &bucket, &[event]).await {
+            Ok(()) => return DeliveryOutcome::Done,
+            Err(error) if attempt.age >= RESTORATION_MAX => return failed(error.to_string()),
+            Err(error) => return DeliveryOutcome::interrupted(after, error),
         }
     }
     if attempt.age >= RESTORATION_MAX {
         return failed("The restoration did not end.".to_owned());
     }
-    again
+    DeliveryOutcome::Again { after }
 }
 
 /// Sends a message to a target as the S3 service principal. The target's resource policy must allow

@@ -130,17 +130,13 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
         match attempt.details.read::<ScheduleDelivery>() {
             Ok(ScheduleDelivery::Tick { series, at_ms }) => {
                 let outcome = tick(cx, name, &series, at_ms, attempt.age).await;
-                outcome.unwrap_or(DeliveryOutcome::Again {
-                    after: AFTER_FAILURE,
-                })
+                outcome.unwrap_or_else(|error| DeliveryOutcome::interrupted(AFTER_FAILURE, error))
             }
             Ok(ScheduleDelivery::Call(calling)) => {
                 let input = String::from_utf8_lossy(&attempt.payload);
                 calling.attempt(cx, name, &input, attempt).await
             }
-            Err(error) => DeliveryOutcome::Failed {
-                reason: error.to_string(),
-            },
+            Err(error) => DeliveryOutcome::unreadable(&error),
         }
     })
 }
@@ -246,12 +242,8 @@ impl TargetCall {
         // A deleted schedule makes no more calls.
         match cx.get::<Schedule>(name).await {
             Ok(Some(_)) => {}
-            Ok(None) => return DeliveryOutcome::Done,
-            Err(_) => {
-                return DeliveryOutcome::Again {
-                    after: AFTER_FAILURE,
-                };
-            }
+            Ok(None) => return DeliveryOutcome::dropped("The schedule was deleted."),
+            Err(error) => return DeliveryOutcome::interrupted(AFTER_FAILURE, error),
         }
         let context = [
             ("<aws.scheduler.schedule-arn>", arn(cx, name)),
@@ -277,17 +269,12 @@ impl TargetCall {
                 }
             },
         };
-        match (&self.ends, &outcome) {
-            (Some(series), DeliveryOutcome::Done | DeliveryOutcome::Failed { .. }) => {
-                match delete(cx, name, series).await {
-                    Ok(()) => outcome,
-                    Err(_) => DeliveryOutcome::Again {
-                        after: AFTER_FAILURE,
-                    },
-                }
-            }
-            _ => outcome,
+        if let Some(series) = self.ends.as_ref().filter(|_| outcome.is_final())
+            && let Err(error) = delete(cx, name, series).await
+        {
+            return DeliveryOutcome::interrupted(AFTER_FAILURE, error);
         }
+        outcome
     }
 
     /// Assumes the target's execution role. The ARN of the schedule's group is passed as the
@@ -354,7 +341,9 @@ impl TargetCall {
             Err(failure) => Err(failure),
         };
         match sent {
-            Ok(()) => DeliveryOutcome::Done,
+            Ok(()) => DeliveryOutcome::DeadLettered {
+                reason: failure.to_string(),
+            },
             Err(failure) if failure.is_retryable() => DeliveryOutcome::Retry {
                 after: AFTER_FAILURE,
                 reason: failure.to_string(),

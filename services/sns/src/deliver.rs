@@ -138,16 +138,16 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
     Box::pin(async move {
         let receiver = attempt.details.read::<SubscriberRef>();
         let notice = hearth_core::json::from_slice::<SubscriberMessage>(&attempt.payload);
-        let (Ok(receiver), Ok(notice)) = (receiver, notice) else {
-            return failed("The message cannot be read.");
+        let (receiver, notice) = match (receiver, notice) {
+            (Ok(receiver), Ok(notice)) => (receiver, notice),
+            (Err(error), _) | (_, Err(error)) => return DeliveryOutcome::unreadable(&error),
         };
         let view = match receiver.subscription {
             Some(subscription) => Ok(Some(Arc::new(SubscriptionView::of(subscription)))),
             None => view(cx, &receiver.name).await,
         };
         match view {
-            // The subscription was deleted.
-            Ok(None) => DeliveryOutcome::Done,
+            Ok(None) => DeliveryOutcome::dropped("The subscription was deleted."),
             Ok(Some(view)) => {
                 let sending = SubscriberDelivery {
                     cx: &tracing(cx, &notice),
@@ -157,9 +157,7 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
                 };
                 sending.attempt(attempt.number).await
             }
-            Err(_) => DeliveryOutcome::Again {
-                after: AFTER_DEAD_LETTERS,
-            },
+            Err(error) => DeliveryOutcome::interrupted(AFTER_DEAD_LETTERS, error),
         }
     })
 }
@@ -231,7 +229,9 @@ impl SubscriberDelivery<'_> {
             return failed(failure.to_string());
         };
         match self.enqueue(&queue).await {
-            Ok(()) => DeliveryOutcome::Done,
+            Ok(()) => DeliveryOutcome::DeadLettered {
+                reason: failure.to_string(),
+            },
             Err(failure) if failure.is_retryable() => DeliveryOutcome::Retry {
                 after: AFTER_DEAD_LETTERS,
                 reason: failure.to_string(),

@@ -125,12 +125,17 @@ impl PublishTarget {
         let requested = all.filter(|(name, view, text)| {
             let filter = view.filter.as_ref();
             let accepted = filter.map_or(Ok(true), |filter| filter.accepts(text, &attributes));
-            accepted.unwrap_or_else(|_| {
-                tracing::warn!(subscription = %name, "a message is too large for a filter policy");
-                let failed = [("NumberOfNotificationsFailed", "Count", 1.0)];
-                metrics::count(&self.home, &self.topic_arn, &failed);
-                false
-            })
+            let outcome = match accepted {
+                Ok(true) => return true,
+                Ok(false) => DeliveryOutcome::Filtered,
+                Err(_) => {
+                    let failed = [("NumberOfNotificationsFailed", "Count", 1.0)];
+                    metrics::count(&self.home, &self.topic_arn, &failed);
+                    DeliveryOutcome::dropped("The message is too complex for the filter policy.")
+                }
+            };
+            self.home.reporter("sns", name).outcome(&outcome);
+            false
         });
         let requested = requested.map(|(name, view, text)| (&**name, &view.subscription, text));
         requested.collect()
@@ -213,13 +218,11 @@ impl PublishTarget {
                     number: 1,
                     age: std::time::Duration::ZERO,
                 };
-                match deliver::attempt(&self.home, &attempt).await {
-                    DeliveryOutcome::Done | DeliveryOutcome::Failed { .. } => Ok(()),
-                    DeliveryOutcome::Again { .. } | DeliveryOutcome::Retry { .. } => {
-                        let text = "A subscribed queue does not respond. Try again.";
-                        Err(Error::new(codes::INTERNAL_ERROR, text))
-                    }
-                }
+                let outcome = deliver::attempt(&self.home, &attempt).await;
+                self.home.reporter("sns", name).outcome(&outcome);
+                let text = "A subscribed queue does not respond. Try again.";
+                let failure = || Error::new(codes::INTERNAL_ERROR, text);
+                outcome.is_final().then_some(()).ok_or_else(failure)
             }
             // A standard queue does not deduplicate, so the delivery goes through the message log,
             // which drops duplicates by id.

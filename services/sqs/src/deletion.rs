@@ -117,12 +117,11 @@ pub(crate) async fn attempt(cx: &Context, to: &str) -> Option<DeliveryOutcome> {
     let purged = cx.platform.messages().purge(&target).await;
     let name = queue.split('/').next().unwrap_or_default();
     let forgotten = remove_tombstone(cx, name).await;
-    Some(if purged.is_ok() && forgotten.is_ok() {
-        DeliveryOutcome::Done
-    } else {
-        DeliveryOutcome::Again {
-            after: Duration::from_secs(5),
-        }
+    let after = Duration::from_secs(5);
+    Some(match (purged, forgotten) {
+        (Ok(()), Ok(_)) => DeliveryOutcome::Done,
+        (Err(error), _) => DeliveryOutcome::interrupted(after, error),
+        (_, Err(error)) => DeliveryOutcome::interrupted(after, error),
     })
 }
 

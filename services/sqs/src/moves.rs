@@ -304,7 +304,8 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
         let second = Duration::from_secs(1);
         match continue_task(cx, &attempt.to).await {
             Ok(true) => DeliveryOutcome::Done,
-            Ok(false) | Err(_) => DeliveryOutcome::Again { after: second },
+            Ok(false) => DeliveryOutcome::Again { after: second },
+            Err(error) => DeliveryOutcome::interrupted(second, error),
         }
     })
 }

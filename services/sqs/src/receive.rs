@@ -284,11 +284,10 @@ async fn dead_letter_if_exhausted(
 /// Makes a message visible again. If the log does not respond, this happens when the lease expires.
 pub(crate) async fn release(cx: &Context, leased: &QueueLease) {
     let until = UnixMs(cx.platform.unix_ms());
-    let change = [MessageChange {
-        lease: leased.message.lease_id(),
-        step: MessageStep::Hold { until },
-    }];
-    drop(cx.platform.messages().change(leased.group, &change).await);
+    let step = MessageStep::Hold { until };
+    let reporter = cx.reporter("sqs", &leased.message.target.key.name);
+    // A failure is reported, and the message becomes visible when its lease expires.
+    drop(reporter.settle(std::slice::from_ref(leased), &step).await);
 }
 
 /// Moves a message to another queue. It is added there before it is deleted here, so it may arrive

@@ -2,16 +2,18 @@
 //! result arrives. The calling function's role needs permission to invoke the other function.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::LAMBDA_SERVICE;
 use hearth_core::policy::KNOWN;
+use hearth_kit::consumer::DeliveryOutcome;
 use hearth_kit::{AccessQuery, Context};
 use sha2::Digest as _;
 
 use super::drive::parse_function_error;
 use super::execution::{ExecutionDraft, ExecutionRecord, ResultReceiver};
-use super::jobs::{Job, JobKind, TurnOutcome, send, wake_for};
+use super::jobs::{Job, JobKind, send, wake_for};
 use super::names::{arn, token};
 use super::start::{StartParams, begin};
 use super::state::{ChainedTarget, Entry, EntryEvent, Operation, State, Status, error};
@@ -23,7 +25,7 @@ use crate::names::resolve;
 use crate::part::lambda;
 
 /// The first delay, in milliseconds, before a job checks again whether the checkpoint that starts
-/// its chained invocation has been committed. Each further delay is longer by the same amount.
+/// its chained invocation has been committed. Later delays are half of the job's age.
 const POLL_INTERVAL_MS: u64 = 200;
 
 /// The outcome of a chained invocation.
@@ -79,7 +81,7 @@ fn open_invocations(journal: Vec<Entry>) -> Vec<Entry> {
 
 /// Queues the jobs of an execution's open chained invocations. The log stores an id once, so only
 /// a lost job is added.
-pub(super) async fn rebuild_jobs(cx: &Context, key: &str) -> Result<TurnOutcome, ApiError> {
+pub(super) async fn rebuild_jobs(cx: &Context, key: &str) -> Result<DeliveryOutcome, ApiError> {
     let head = store::head(cx, key).await?;
     let head = head.ok_or_else(store::not_found)?.value;
     for entry in open_invocations(store::journal(cx, &head).await?) {
@@ -95,7 +97,7 @@ pub(super) async fn rebuild_jobs(cx: &Context, key: &str) -> Result<TurnOutcome,
             send(cx, id, key, &JobKind::Chain(entry.id), payload.into()).await?;
         }
     }
-    Ok(TurnOutcome::Done)
+    Ok(DeliveryOutcome::Done)
 }
 
 /// Runs the chained invocation of an operation.
@@ -103,7 +105,7 @@ pub(super) async fn run_chained_invocation(
     cx: &Context,
     job: &Job,
     id: &str,
-) -> Result<TurnOutcome, ApiError> {
+) -> Result<DeliveryOutcome, ApiError> {
     let head = store::head(cx, &job.key).await?;
     let head = head.ok_or_else(store::not_found)?.value;
     let state = store::state(cx, &head).await?;
@@ -111,29 +113,29 @@ pub(super) async fn run_chained_invocation(
     let Some(operation) = state.find(id) else {
         let next = token(&head).map(|token| self::job(&token, id));
         return Ok(if head.ended.is_none() && next.as_deref() == own {
-            let pause = POLL_INTERVAL_MS.saturating_mul(u64::from(job.turns.max(1)));
-            TurnOutcome::Again(cx.platform.unix_ms().saturating_add(pause))
+            let after = Duration::from_millis(POLL_INTERVAL_MS.max(job.age_ms / 2));
+            DeliveryOutcome::Again { after }
         } else {
             // The operation will never exist, because its checkpoint was rejected and the
             // checkpoint's token is no longer valid.
-            TurnOutcome::Done
+            DeliveryOutcome::Done
         });
     };
     if operation.about.job.as_deref() != own {
         // This job is obsolete: a later checkpoint started the operation, and queued its own job
         // for it.
-        return Ok(TurnOutcome::Done);
+        return Ok(DeliveryOutcome::Done);
     }
     if operation.status != Status::Started {
         // The operation is already complete. Wake the execution anyway, because the gateway that
         // completed it may have failed before doing so.
         wake_for(cx, &head, state.entries).await?;
-        return Ok(TurnOutcome::Done);
+        return Ok(DeliveryOutcome::Done);
     }
     let end = match invoke(cx, &head, operation, job).await {
         Ok(Some(end)) => end,
         // The invoked function is durable. Its execution completes this operation when it finishes.
-        Ok(None) => return Ok(TurnOutcome::Done),
+        Ok(None) => return Ok(DeliveryOutcome::Done),
         Err(rejected) if rejected.status().is_client_error() && rejected.status() != 429 => {
             let error = error(rejected.code().name, rejected.message());
             ChainedOutcome::new(Err(error), None)
@@ -141,7 +143,7 @@ pub(super) async fn run_chained_invocation(
         Err(other) => return Err(other),
     };
     settle(cx, &job.key, id, end).await?;
-    Ok(TurnOutcome::Done)
+    Ok(DeliveryOutcome::Done)
 }
 
 /// Returns the context of a function's role. As in sandboxes, a role that does not exist or does

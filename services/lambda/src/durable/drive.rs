@@ -11,6 +11,7 @@ use hearth_core::events::{EventDetails, FunctionKey};
 use hearth_core::ids::UnixMs;
 use hearth_core::name::FunctionName;
 use hearth_kit::Context;
+use hearth_kit::consumer::DeliveryOutcome;
 use hearth_routing::{InvokeError, InvokeOutcome};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -18,7 +19,7 @@ use serde_json::{Value, json};
 use super::execution::{
     DurableInvocationResult, ExecutionDraft, ExecutionRecord, NextStep, ResultReceiver,
 };
-use super::jobs::{Job, JobKind, TurnOutcome};
+use super::jobs::{Job, JobKind};
 use super::names::{arn, token};
 use super::state::{Operation, State, Status, error};
 use super::status_events::send_status;
@@ -33,33 +34,37 @@ use crate::part::{LambdaComponents, lambda};
 /// this size, and the event is limited to 6 MB. The function fetches the remaining operations
 /// itself.
 const EVENT_MAX: usize = 2_900_000;
-/// The backoff after a failure of the store, in milliseconds.
-const PAUSE_MS: u64 = 1_000;
+/// The backoff after a failure of the store.
+const PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs a leased job once, and returns whether it is done or must run again.
-pub(super) async fn run_turn(cx: &Context, job: &Job) -> TurnOutcome {
+pub(super) async fn run_turn(cx: &Context, job: &Job) -> DeliveryOutcome {
     let done = match &job.work {
         JobKind::Drive => drive(cx, job).await,
         JobKind::Chain(operation) => chained::run_chained_invocation(cx, job, operation).await,
         JobKind::RebuildChains => chained::rebuild_jobs(cx, &job.key).await,
     };
     done.unwrap_or_else(|error| match error.status().as_u16() {
-        404 => TurnOutcome::Done,
-        _ => TurnOutcome::Again(cx.platform.unix_ms().saturating_add(PAUSE_MS)),
+        // The execution was deleted, so its jobs are obsolete.
+        404 => DeliveryOutcome::Done,
+        _ => DeliveryOutcome::interrupted(PAUSE, error),
     })
 }
 
-async fn drive(cx: &Context, job: &Job) -> Result<TurnOutcome, ApiError> {
+async fn drive(cx: &Context, job: &Job) -> Result<DeliveryOutcome, ApiError> {
     loop {
         let run = cx.uuid();
         let claim = |draft: &mut ExecutionDraft, now| Ok(draft.claim(&job.id, run.clone(), now));
         let (draft, next) = store::change(cx, &job.key, claim).await?;
         match next {
-            NextStep::Leave => return Ok(TurnOutcome::Done),
-            NextStep::Wait(until) => return Ok(TurnOutcome::Again(until)),
+            NextStep::Leave => return Ok(DeliveryOutcome::Done),
+            NextStep::Wait(until) => {
+                let after = Duration::from_millis(until.saturating_sub(cx.platform.unix_ms()));
+                return Ok(DeliveryOutcome::Again { after });
+            }
             NextStep::Finish => {
                 finish(cx, job, &draft).await?;
-                return Ok(TurnOutcome::Done);
+                return Ok(DeliveryOutcome::Done);
             }
             NextStep::Invoke { run, changed } => {
                 let is_first = draft.head.pages == 1;
