@@ -28,6 +28,9 @@ pub const STRING_BYTES: usize = 32;
 /// A text up to this length cannot reach the memory limit, so its size is not estimated before
 /// parsing.
 const UNSCANNED_MAX_BYTES: usize = 64 << 10;
+/// The memory that [`from_accepted`] allows in addition to [`memory_limit`]. The densest text of
+/// 256 KiB needs 34 MiB.
+const ACCEPTED_BYTES: usize = 28 << 20;
 /// The number of nesting levels that the scan tracks. serde_json builds no deeper values.
 const LEVELS_MAX: usize = 128;
 
@@ -36,7 +39,7 @@ const LEVELS_MAX: usize = 128;
 /// # Errors
 /// The text is not JSON of this type, or its parsed form would exceed [`memory_limit`].
 pub fn from_slice<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Error> {
-    check(text)?;
+    check(text, 0)?;
     serde_json::from_slice(text)
 }
 
@@ -45,14 +48,32 @@ pub fn from_slice<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Error> {
 /// # Errors
 /// As [`from_slice`].
 pub fn from_str<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, Error> {
-    check(text.as_bytes())?;
+    check(text.as_bytes(), 0)?;
     serde_json::from_str(text)
+}
+
+/// Parses a payload that a service has already accepted, such as the body of a message. Its memory
+/// limit is higher than that of [`from_slice`], so it reads all that `from_slice` reads, even inside
+/// an envelope. It also reads any text of up to 256 KiB, however dense.
+///
+/// # Errors
+/// As [`from_slice`].
+pub fn from_accepted<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Error> {
+    check(text, ACCEPTED_BYTES)?;
+    serde_json::from_slice(text)
+}
+
+/// Whether a text is JSON, whatever its size and depth. This tells a text that exceeds a parser's
+/// limits from one that is malformed.
+#[must_use]
+pub fn is_well_formed(text: &str) -> bool {
+    serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
 }
 
 /// Parses the document at the start of a text, and ignores the rest.
 #[must_use]
 pub fn from_prefix(text: &str) -> Option<Value> {
-    check(text.as_bytes()).ok()?;
+    check(text.as_bytes(), 0).ok()?;
     let mut documents = serde_json::Deserializer::from_str(text).into_iter();
     documents.next()?.ok()
 }
@@ -60,11 +81,12 @@ pub fn from_prefix(text: &str) -> Option<Value> {
 /// Whether the parsed form of a text would exceed [`memory_limit`].
 #[must_use]
 pub fn is_too_large(text: &[u8]) -> bool {
-    text.len() > UNSCANNED_MAX_BYTES && parsed_size(text) > memory_limit(text.len())
+    check(text, 0).is_err()
 }
 
-fn check(text: &[u8]) -> Result<(), Error> {
-    if is_too_large(text) {
+fn check(text: &[u8], extra_bytes: usize) -> Result<(), Error> {
+    let limit = memory_limit(text.len()).saturating_add(extra_bytes);
+    if text.len() > UNSCANNED_MAX_BYTES && scan(text, limit) > limit {
         Err(Error::custom("the document has too many values"))
     } else {
         Ok(())
@@ -82,7 +104,10 @@ struct Level {
 /// not be valid. The scan stops as soon as the estimate exceeds [`memory_limit`].
 #[must_use]
 pub fn parsed_size(text: &[u8]) -> usize {
-    let limit = memory_limit(text.len());
+    scan(text, memory_limit(text.len()))
+}
+
+fn scan(text: &[u8], limit: usize) -> usize {
     let mut levels: Vec<Level> = Vec::new();
     let (mut size, mut at, mut untracked) = (0, 0, 0_usize);
     while at < text.len() && size <= limit {
@@ -197,6 +222,17 @@ mod tests {
             let error = from_str::<Value>(&text).unwrap_err();
             assert_eq!(error.to_string(), "the document has too many values");
         }
+    }
+
+    #[test]
+    fn the_densest_accepted_payload_is_read() {
+        let item = format!("{}0{}", r#"{"":"#.repeat(100), "}".repeat(100));
+        let text = list(&item, (256 << 10) / item.len());
+        assert!(from_str::<Value>(&text).is_err());
+        assert!(from_accepted::<Value>(text.as_bytes()).is_ok());
+        let text = list(&item, (1 << 20) / item.len());
+        assert!(from_accepted::<Value>(text.as_bytes()).is_err());
+        assert!(is_well_formed(&text));
     }
 
     #[test]

@@ -320,7 +320,7 @@ impl TargetDelivery<'_> {
         let home = bus.owner_context(self.cx);
         let policy = home.watched::<Bus>(&bus.name);
         let resource = bus_arn(&home, &bus.name);
-        let event: Event = hearth_core::json::from_str(self.input)
+        let event: Event = hearth_core::json::from_accepted(self.input.as_bytes())
             .map_err(|_| invalid("The input is no event. Other buses take whole events alone."))?;
         let question = AccessQuery {
             policy: policy.as_deref().and_then(Option::as_ref),

@@ -1,7 +1,9 @@
 //! One event in the form that rules and targets see.
 
 use hearth_core::ids::AccountId;
+use hearth_kit::{Error, ErrorCode};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use serde_json::value::RawValue;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -58,9 +60,18 @@ impl Event {
         }
     }
 
-    /// Returns the event as JSON.
-    pub(crate) fn text(&self) -> String {
-        serde_json::to_string(self).unwrap_or_default()
+    /// Returns the event as JSON text, and as the value that patterns and paths read.
+    ///
+    /// # Errors
+    /// The event exceeds the limits of the parser. A bus calls this before it accepts an event.
+    pub(crate) fn json(&self) -> Result<(String, Value), Error> {
+        let text = serde_json::to_string(self);
+        let text = text.map_err(|error| Error::internal_failure(error.to_string()))?;
+        let value = hearth_core::json::from_str(&text).map_err(|_| {
+            let text = "Detail has too many values or is nested too deeply. Send a simpler event.";
+            Error::new(ErrorCode::new("MalformedDetail", 400), text)
+        })?;
+        Ok((text, value))
     }
 }
 
@@ -83,8 +94,7 @@ pub(crate) fn unix_ms(time: &str) -> Option<u64> {
 /// Parses the `detail` field of an event, which must be a JSON object. The result has no whitespace
 /// between tokens, and preserves the field order.
 pub(crate) fn detail(text: &str) -> Option<Box<RawValue>> {
-    let fields: serde_json::Map<String, serde_json::Value> =
-        hearth_core::json::from_str(text).ok()?;
+    let fields: serde_json::Map<String, Value> = hearth_core::json::from_str(text).ok()?;
     drop(fields);
     let (mut compact, mut is_text, mut is_escaped) = (String::new(), false, false);
     for character in text.chars() {

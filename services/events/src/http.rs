@@ -260,7 +260,7 @@ fn pairs(parameters: Option<Vec<HttpParam>>) -> Vec<(String, String)> {
 
 /// Adds fields to an input that is an object.
 fn with_fields(input: &str, fields: Vec<(String, String)>) -> String {
-    let Ok(Value::Object(mut all)) = hearth_core::json::from_str(input) else {
+    let Ok(Value::Object(mut all)) = hearth_core::json::from_accepted(input.as_bytes()) else {
         return input.to_owned();
     };
     if fields.is_empty() {

@@ -38,7 +38,7 @@ pub(crate) fn input(
         return Some(part.to_string());
     }
     match &target.input_transformer {
-        Some(transformer) => transform(transformer, event, text, matched_rule),
+        Some(transformer) => transform(transformer, event, matched_rule),
         None => Some(text.to_owned()),
     }
 }
@@ -46,7 +46,6 @@ pub(crate) fn input(
 fn transform(
     transformer: &InputTransformer,
     event: &Value,
-    text: &str,
     matched_rule: MatchedRule<'_>,
 ) -> Option<String> {
     let empty = BTreeMap::new();
@@ -55,7 +54,7 @@ fn transform(
         "aws.events.rule-arn" => Some(matched_rule.rule_arn.into()),
         "aws.events.rule-name" => Some(matched_rule.rule_name.into()),
         "aws.events.event.ingestion-time" => Some(matched_rule.at.into()),
-        "aws.events.event.json" => hearth_core::json::from_str(text).ok(),
+        "aws.events.event.json" => Some(event.clone()),
         "aws.events.event" => Some(without_detail(event, matched_rule.at)),
         // A variable for a missing field is an empty string.
         name => Some(paths::find(event, paths.get(name)?).unwrap_or_else(|| "".into())),
@@ -103,8 +102,7 @@ pub fn fill(template: &str, find: impl Fn(&str) -> Option<Value>) -> Option<Stri
         filled.push_str(&rest[..next]);
         rest = &rest[next..];
     }
-    let is_json = |text: &str| serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
-    (!is_object || is_json(&filled)).then_some(filled)
+    (!is_object || hearth_core::json::is_well_formed(&filled)).then_some(filled)
 }
 
 /// Formats a value for a template. Inside a string, it has no quotation marks.

@@ -32,7 +32,7 @@ pub(crate) struct EventProvenance {
 /// for a bus that does not exist is dropped, as on AWS.
 ///
 /// # Errors
-/// The message log does not accept a pending delivery to a target.
+/// Rules cannot read the event, or the message log does not accept a pending delivery to a target.
 pub(crate) async fn publish(
     home: &Context,
     bus: &str,
@@ -60,8 +60,7 @@ async fn route(
     event: &Event,
     way: &EventProvenance,
 ) -> Result<(), Error> {
-    let text = event.text();
-    let value: Value = hearth_core::json::from_str(&text).unwrap_or_default();
+    let (text, value) = event.json()?;
     let form = pattern::NormalizedEvent::from(&value);
     // "All events are sent to the archive except replayed events."
     if event.replay_name.is_none() {

@@ -260,7 +260,7 @@ async fn play(
     replay: &Replay,
     leased: &QueueLease,
 ) -> Result<Option<u64>, Error> {
-    let mut event = match hearth_core::json::from_slice::<Event>(&leased.payload) {
+    let mut event = match hearth_core::json::from_accepted::<Event>(&leased.payload) {
         Ok(event) => event,
         Err(error) => {
             let outcome = DeliveryOutcome::unreadable(&error);

@@ -107,8 +107,7 @@ async fn fire(cx: &Context, tick: &RuleTick) -> Result<DeliveryOutcome, Error> {
     let detail = RawValue::from_string("{}".to_owned()).unwrap_or_default();
     let mut event = Event::new(tick.id(), "aws.events", "Scheduled Event", detail, origin);
     event.resources = vec![rule_arn(cx, &tick.rule)];
-    let text = event.text();
-    let event = hearth_core::json::from_str(&text).unwrap_or_default();
+    let (text, event) = event.json()?;
     let published = PublishedEvent {
         event: &event,
         text: &text,

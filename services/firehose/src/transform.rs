@@ -16,6 +16,9 @@ use serde_json::{Value, json};
 /// The maximum total size of the records in one invocation, in bytes. In base64 they must fit
 /// Lambda's request limit of 6 MB.
 const INVOCATION_MAX_BYTES: usize = 3 << 20;
+/// The maximum number of records in one invocation. Each adds an id and a time to the request, and an
+/// object to the response, so many small records would exceed the limits of both.
+const INVOCATION_MAX_RECORDS: usize = 10_000;
 /// The time limit for transforming all records of one S3 object. It leaves time for the rest of the
 /// delivery attempt.
 const FUNCTION_MAX: Duration = Duration::from_secs(30);
@@ -70,16 +73,21 @@ async fn change(
     let mut rest = records;
     while !rest.is_empty() {
         let mut bytes = 0;
-        let fits = rest.iter().take_while(|record| {
-            bytes += record.len();
-            bytes <= INVOCATION_MAX_BYTES
-        });
+        let fits = rest
+            .iter()
+            .take(INVOCATION_MAX_RECORDS)
+            .take_while(|record| {
+                bytes += record.len();
+                bytes <= INVOCATION_MAX_BYTES
+            });
         let count = fits.count().max(1);
         let (batch, others) = rest.split_at(count.min(rest.len()));
         let event = event(cx, stream, batch).to_string();
         let response = cx.send(&Invoke::new(function, &event)).await;
         let response = response.map_err(|failure| failure.message)?;
-        let payload: Value = hearth_core::json::from_str(&response.payload).unwrap_or_default();
+        let payload = hearth_core::json::from_accepted::<Value>(response.payload.as_bytes());
+        let payload =
+            payload.map_err(|error| format!("The function's response cannot be read: {error}"))?;
         if response.function_error.is_some() {
             return Err(format!("The function failed: {}", payload["errorMessage"]));
         }
@@ -127,13 +135,13 @@ fn read(records: &[Bytes], response: &Value, changed: &mut TransformOutput) {
             );
             continue;
         };
-        let data = found["data"].as_str().unwrap_or_default();
-        match (found["result"].as_str(), STANDARD.decode(data)) {
-            (Some("Ok"), Ok(data)) => changed.records.push(data.into()),
-            (Some("Ok"), Err(_)) => {
+        let data = found["data"].as_str().map(|data| STANDARD.decode(data));
+        match (found["result"].as_str(), data) {
+            (Some("Ok"), Some(Ok(data))) => changed.records.push(data.into()),
+            (Some("Ok"), _) => {
                 failed(
                     "Lambda.JsonProcessingException",
-                    "The data of the result is not base64.",
+                    "The data of the result is missing or not base64.",
                 );
             }
             (Some("Dropped"), _) => {}

@@ -103,7 +103,7 @@ pub(crate) async fn send(role: &Context, target: &Target, input: &str) -> Result
 /// Returns the message for a templated target, or the reason why the target cannot accept the input.
 fn message<'a>(target: &'a Target, input: &'a str) -> Result<TargetMessage<'a>, String> {
     let parts = Arn::parse(&target.arn).ok_or("Provided Arn is not in correct format.")?;
-    let is_json = || hearth_core::json::from_str::<Value>(input).is_ok();
+    let is_json = || hearth_core::json::is_well_formed(input);
     if matches!(parts.service, "lambda" | "events" | "states") && !is_json() {
         return Err("Invalid Input for target: it must be well-formed JSON.".to_owned());
     }

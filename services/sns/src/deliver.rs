@@ -137,7 +137,7 @@ pub(crate) async fn request_confirmation(
 pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     Box::pin(async move {
         let receiver = attempt.details.read::<SubscriberRef>();
-        let notice = hearth_core::json::from_slice::<SubscriberMessage>(&attempt.payload);
+        let notice = hearth_core::json::from_accepted::<SubscriberMessage>(&attempt.payload);
         let (receiver, notice) = match (receiver, notice) {
             (Ok(receiver), Ok(notice)) => (receiver, notice),
             (Err(error), _) | (_, Err(error)) => return DeliveryOutcome::unreadable(&error),

@@ -86,7 +86,7 @@ impl FilterPolicy {
     /// Whether a message matches. `attributes` is built by [`object`].
     ///
     /// # Errors
-    /// The message is too large to compare.
+    /// The message is too large or too deeply nested to compare.
     pub(crate) fn accepts(&self, text: &str, attributes: &Value) -> Result<bool, LimitExceeded> {
         let Some(pattern) = &self.pattern else {
             return Ok(false);
@@ -94,9 +94,9 @@ impl FilterPolicy {
         if !self.is_for_body {
             return pattern.matches(&NormalizedEvent::from(attributes));
         }
-        match hearth_core::json::from_str(text) {
+        match hearth_core::json::from_accepted(text.as_bytes()) {
             Ok(body @ Value::Object(_)) => pattern.matches(&NormalizedEvent::from(&body)),
-            Err(_) if hearth_core::json::is_too_large(text.as_bytes()) => Err(LimitExceeded),
+            Err(_) if hearth_core::json::is_well_formed(text) => Err(LimitExceeded),
             // "If the message body isn't a well-formed JSON object, the message is discarded."
             _ => Ok(false),
         }
@@ -129,9 +129,8 @@ fn combinations(fields: &Map<String, Value>, depth: usize, before: usize) -> Opt
 /// objects, so that no comparison matches them.
 pub(crate) fn object(attributes: &BTreeMap<String, PublishedAttribute>) -> Value {
     let value = |one: &PublishedAttribute| match &*one.kind {
-        "String.Array" => {
-            hearth_core::json::from_str(&one.value).unwrap_or_else(|_| one.value.clone().into())
-        }
+        "String.Array" => hearth_core::json::from_accepted(one.value.as_bytes())
+            .unwrap_or_else(|_| one.value.clone().into()),
         kind if kind.starts_with("Number") => {
             hearth_core::json::from_str(&one.value).unwrap_or(Value::Null)
         }
@@ -229,5 +228,12 @@ mod tests {
             );
             assert!(!is_for_body || filter.accepts("no JSON", &attributes) == Ok(false));
         }
+    }
+
+    #[test]
+    fn a_body_that_cannot_be_parsed_is_not_reported_as_no_match() {
+        let filter = FilterPolicy::parse(r#"{"id":[7]}"#, true).unwrap();
+        let body = format!(r#"{{"id":7,"a":{}{}}}"#, "[".repeat(200), "]".repeat(200));
+        assert_eq!(filter.accepts(&body, &Value::Null), Err(LimitExceeded));
     }
 }

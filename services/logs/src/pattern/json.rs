@@ -47,7 +47,7 @@ impl JsonPattern {
         if !line.trim_start().starts_with(['{', '[']) {
             return false;
         }
-        let Ok(root) = hearth_core::json::from_str::<Value>(line) else {
+        let Ok(root) = hearth_core::json::from_accepted::<Value>(line.as_bytes()) else {
             return false;
         };
         self.0.holds(&|condition| condition.holds(&root))
@@ -63,7 +63,8 @@ impl JsonPattern {
 
     /// Returns the values that the selectors pick, as strings.
     pub(super) fn extract(line: &str, references: &[&str]) -> Vec<Option<String>> {
-        let root: Value = hearth_core::json::from_str(line).unwrap_or_default();
+        // A line that is not JSON has no values.
+        let root: Value = hearth_core::json::from_accepted(line.as_bytes()).unwrap_or_default();
         let selected = references
             .iter()
             .map(|text| Selector::read(text)?.text(&root));
