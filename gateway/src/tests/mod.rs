@@ -3,6 +3,7 @@
 
 mod audit;
 mod cluster;
+mod conservation;
 mod drain;
 mod grpc;
 mod invocations;
