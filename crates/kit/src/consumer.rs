@@ -15,6 +15,7 @@ use futures::future::{Either, join_all, select};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use futures::{FutureExt as _, select};
 use hearth_core::error::Result;
+use hearth_core::events::DELIVERIES;
 use hearth_core::ids::UnixMs;
 use hearth_core::limits::MESSAGE_CHANGES_MAX;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -173,11 +174,13 @@ pub struct ConsumerMetrics {
 impl ConsumerMetrics {
     /// Creates the component with counters that the node has registered.
     pub fn new(counters: Family<OutcomeLabels, Counter>) -> Self {
-        let logged_ms = Mutex::default();
-        Self {
+        let metrics = Self {
             counters,
-            logged_ms,
-        }
+            logged_ms: Mutex::default(),
+        };
+        // One series exists from the start, so that a scrape finds the metric on an idle node.
+        metrics.counter(DELIVERIES, LEASE_FAILED);
+        metrics
     }
 
     /// Returns how often a consumer has had an outcome, such as `dropped`.
