@@ -10,10 +10,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::events::{Event, EventDetails, FUNCTIONS, FunctionKey};
-use hearth_core::messages::{LeaseId, MessageChange};
+use hearth_core::messages::{LeaseId, MessageChange, MessageOutcome, MessageStep};
 use hearth_core::store::JsonBody;
 use hearth_kit::messages::{self, LeaseRequest, LeaseSource, Messages as _, OutgoingMessage};
 use hearth_routing::{MessageLog, lineage};
+use tracing::warn;
 
 /// An event to store.
 #[derive(Clone, Debug)]
@@ -113,14 +114,37 @@ impl EventGroup for LogGroup {
             lease: want.lease,
             wait: want.wait,
         };
-        let leased = self.log.lease(requested).await?.into_iter().map(|leased| {
-            Ok(LeasedEvent {
-                lease: leased.message.lease_id(),
-                entry: leased.message.try_into()?,
-                payload: leased.payload,
-            })
-        });
-        leased.collect()
+        let (mut events, mut unreadable) = (Vec::new(), Vec::new());
+        for leased in self.log.lease(requested).await? {
+            let (lease, payload) = (leased.message.lease_id(), leased.payload);
+            match Event::try_from(leased.message) {
+                Ok(entry) => events.push(LeasedEvent {
+                    lease,
+                    entry,
+                    payload,
+                }),
+                // Such an event fails alone, and the log keeps it for a redrive.
+                Err(error) => {
+                    let end = MessageOutcome::Delivered(error.message);
+                    let step = MessageStep::End {
+                        end,
+                        failed: true,
+                        counts: true,
+                    };
+                    unreadable.push(MessageChange { lease, step });
+                }
+            }
+        }
+        if !unreadable.is_empty() {
+            warn!(
+                events = unreadable.len(),
+                "events are dropped, because they cannot be read"
+            );
+            if let Err(error) = self.log.change(self.number, &unreadable).await {
+                warn!(%error, "unreadable events could not be settled");
+            }
+        }
+        Ok(events)
     }
 
     async fn change(&self, changes: &[MessageChange]) -> Result<Vec<bool>> {
