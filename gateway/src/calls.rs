@@ -43,7 +43,15 @@ pub(crate) async fn call_external(
         request.map_err(|error| CallError::new("InternalFailure", error.to_string(), 500))?;
     let response = send(app, cx, call.service, request).await?;
     let (status, body) = (response.status(), response.into_body());
-    let members: Map<String, Value> = serde_json::from_slice(&body).unwrap_or_default();
+    let members: Map<String, Value> = match serde_json::from_slice(&body) {
+        Ok(members) => members,
+        // An operation without output has no body, and an error's status is enough.
+        Err(_) if body.is_empty() || !status.is_success() => Map::new(),
+        Err(_) => {
+            let text = format!("The response to {} is not a JSON object.", call.operation);
+            return Err(CallError::new("InternalFailure", text, 500));
+        }
+    };
     if status.is_success() {
         return Ok(members);
     }

@@ -8,7 +8,6 @@ use hearth_core::ids::AccountId;
 use hearth_kit::{CallError, Caller, Context, Platform as _, RequestInfo};
 use hearth_lambda::sources::{Brokers, PipeBatch, PipeBatchOutcome, SourceSupport};
 use serde_json::Value;
-use tracing::warn;
 
 use crate::app::App;
 use crate::platform;
@@ -36,26 +35,22 @@ pub(crate) fn connect(app: &Arc<App>) {
 impl SourceSupport for OfGateway {
     async fn pass(&self, batch: PipeBatch<'_>) -> PipeBatchOutcome {
         let Some(cx) = self.context(batch.account, batch.trace_id) else {
-            return PipeBatchOutcome::Rejected;
+            return PipeBatchOutcome::Rejected("the gateway is shutting down".to_owned());
         };
-        match hearth_pipes::pass(&cx, batch.pipe, &batch.event).await {
-            Ok(response) => PipeBatchOutcome::Done(response.into()),
+        match hearth_pipes::pass(&cx, batch.pipe, batch.records).await {
+            Ok(outcomes) => PipeBatchOutcome::Done(outcomes),
             Err(failure) => {
-                let (pipe, code) = (&batch.pipe.arn, &failure.code);
-                let kind = error_type(&failure);
-                // Log the error message only for access denials, because other messages may quote
+                // Only the message of an access denial is logged, because other messages may quote
                 // the tenant's events.
-                let denial = code
-                    .contains("AccessDenied")
-                    .then_some(failure.message.as_str());
-                warn!(
-                    pipe,
-                    code, kind, denial, "a pipe cannot pass events on, and they come again"
-                );
-                if failure.is_retryable() {
-                    PipeBatchOutcome::Rejected
+                let cause = if failure.code.contains("AccessDenied") {
+                    failure.to_string()
                 } else {
-                    PipeBatchOutcome::Failed
+                    format!("{} {}", failure.code, error_type(&failure))
+                };
+                if failure.is_retryable() {
+                    PipeBatchOutcome::Rejected(cause)
+                } else {
+                    PipeBatchOutcome::Failed(cause)
                 }
             }
         }

@@ -2,23 +2,30 @@
 //! reader has already applied the pipe's filter. Source:
 //! <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-pipes-batching-concurrency.html>.
 
+use std::collections::BTreeSet;
+
 use hearth_core::Arn;
 use hearth_core::ids::timestamp;
+use hearth_core::limits::SYNC_REQUEST_MAX_BYTES;
 use hearth_kit::{CallError, Context, Target, TargetMessage};
 use hearth_lambda::mapping::Pipe;
-use serde_json::{Value, json};
+use hearth_lambda::mapping::delivery::{RecordOutcomes, SourceBatch};
+use serde_json::json;
 
 use crate::documents::PipeSettings;
-use crate::events::{PipeEvent, batch_response, events};
-use crate::input::{PipeVariables, input};
+use crate::events::{PipeEvent, enriched_events, events};
+use crate::input::PipeVariables;
 use crate::target::{self, FailedEvents, OutgoingEvent};
 
-/// Processes a batch, and returns the response for the source's reader. It has the format of a
-/// function's response: `batchItemFailures` lists the events that must be redelivered.
+/// Processes a batch, and returns the outcome of each record.
 ///
 /// # Errors
 /// The enrichment or the target failed, so all events must be redelivered.
-pub async fn pass(cx: &Context, pipe: &Pipe, batch: &[u8]) -> Result<String, CallError> {
+pub async fn pass(
+    cx: &Context,
+    pipe: &Pipe,
+    batch: &SourceBatch,
+) -> Result<RecordOutcomes, CallError> {
     let settings = PipeSettings::from_pipe(pipe)?;
     let now = cx.platform.unix_ms();
     let facts = PipeVariables {
@@ -35,81 +42,68 @@ pub async fn pass(cx: &Context, pipe: &Pipe, batch: &[u8]) -> Result<String, Cal
     passed
 }
 
-async fn carry(cx: &Context, facts: &PipeVariables<'_>, batch: &[u8]) -> Result<String, CallError> {
+async fn carry(
+    cx: &Context,
+    facts: &PipeVariables<'_>,
+    batch: &SourceBatch,
+) -> Result<RecordOutcomes, CallError> {
     let role = cx.assume_role(&facts.pipe.role, crate::PRINCIPAL, &facts.pipe.arn)?;
-    let events = events(batch);
-    let values = enrich(&role, facts, &events).await?;
+    let events = events(batch)?.into_iter();
+    let (ids, events): (Vec<_>, Vec<_>) = events.map(|PipeEvent { id, json }| (id, json)).unzip();
+    let events = enrich(&role, facts, events).await?;
     let parameters = facts.settings.target_parameters.as_ref();
     let template = parameters.and_then(|all| all.input_template.as_deref());
-    let sent = values.into_iter().map(|event| {
-        let input = input(template, &event, facts)?;
-        Ok::<_, CallError>(OutgoingEvent { event, input })
-    });
-    let sent = sent.collect::<Result<Vec<_>, _>>()?;
-    if sent.is_empty() {
-        return Ok(batch_response([].into_iter()));
-    }
-    let failed = target::send(&role, facts, &sent).await?;
-    let is_enriched = facts.settings.enrichment.is_some();
-    Ok(redelivery_response(&events, is_enriched, &failed))
+    let sent = OutgoingEvent::all(events, template, facts)?;
+    let failed = if sent.is_empty() {
+        FailedEvents::default()
+    } else {
+        target::send(&role, facts, &sent).await?
+    };
+    Ok(outcomes(&ids, facts.settings.enrichment.is_some(), &failed))
 }
 
-/// Builds the batch response that asks the source to redeliver the events that the target rejected.
-/// If these cannot be mapped back to source events, the whole batch is redelivered. Positions
-/// cannot be mapped after an enrichment, because it may reorder the events.
-fn redelivery_response(events: &[PipeEvent], is_enriched: bool, failed: &FailedEvents) -> String {
-    match failed {
-        FailedEvents::Places(places) if places.is_empty() => batch_response([].into_iter()),
-        FailedEvents::Ids(ids) if ids.is_empty() => batch_response([].into_iter()),
-        FailedEvents::Places(places) if !is_enriched => {
-            batch_response(places.iter().filter_map(|place| events.get(*place)))
-        }
-        FailedEvents::Ids(ids) if ids.iter().all(|id| events.iter().any(|one| one.id == *id)) => {
-            batch_response(events.iter().filter(|event| ids.contains(&event.id)))
-        }
-        _ => batch_response(events.iter()),
+/// Returns the outcomes of the source's events `ids`. If a failure cannot be mapped back to one of
+/// them, the whole batch is retried. Positions cannot be mapped after an enrichment, because it may
+/// reorder the events.
+fn outcomes(ids: &[Option<String>], is_enriched: bool, failed: &FailedEvents) -> RecordOutcomes {
+    let known: BTreeSet<&String> = ids.iter().flatten().collect();
+    let has_unknown_id = failed.ids.iter().any(|id| !known.contains(id));
+    if has_unknown_id || (is_enriched && !failed.places.is_empty()) {
+        return RecordOutcomes::default();
     }
+    let processed = ids.iter().enumerate().map(|(place, id)| {
+        let is_reported = id.as_ref().is_some_and(|id| failed.ids.contains(id));
+        !is_reported && !failed.places.contains(&place)
+    });
+    processed.collect()
 }
 
 /// Returns the events for the target: those of the source, or the enrichment's response.
 async fn enrich(
     cx: &Context,
     facts: &PipeVariables<'_>,
-    events: &[PipeEvent],
-) -> Result<Vec<Value>, CallError> {
-    let values = events.iter().map(|event| event.value.clone());
+    events: Vec<String>,
+) -> Result<Vec<String>, CallError> {
     let Some(arn) = &facts.settings.enrichment else {
-        return Ok(values.collect());
+        return Ok(events);
     };
     let parameters = facts.settings.enrichment_parameters.as_ref();
     let template = parameters.and_then(|all| all.input_template.as_deref());
-    let sent = values.map(|event| {
-        let input = input(template, &event, facts)?;
-        Ok::<_, CallError>(OutgoingEvent { event, input })
-    });
-    let sent = sent.collect::<Result<Vec<_>, _>>()?;
-    if Arn::parts(arn).service == "lambda" {
-        let payload = target::array(sent.iter().map(|one| one.input.as_str()));
-        return Ok(items(target::invoke(cx, arn, payload).await?));
-    }
-    let http = target::http(parameters.and_then(|all| all.http_parameters.as_ref()));
+    let sent = OutgoingEvent::all(events, template, facts)?;
     let mut enriched = Vec::new();
+    if Arn::parts(arn).service == "lambda" {
+        for (_, array) in target::arrays(&sent, SYNC_REQUEST_MAX_BYTES) {
+            let response = target::invoke(cx, arn, &array).await?;
+            enriched.extend(enriched_events(&response)?);
+        }
+        return Ok(enriched);
+    }
+    let http = target::http(parameters.and_then(|all| all.http_parameters.as_ref()))?;
     for one in &sent {
-        enriched.extend(items(target::request(cx, arn, http.clone(), one).await?));
+        let response = target::request(cx, arn, http.clone(), one).await?;
+        enriched.extend(enriched_events(&response)?);
     }
     Ok(enriched)
-}
-
-/// Returns the events in an enrichment's response. "If you don't want to invoke the target, return
-/// an empty response, such as `""`, `{}`, or `[]`."
-fn items(response: Value) -> Vec<Value> {
-    match response {
-        Value::Array(items) => items,
-        Value::Null => Vec::new(),
-        Value::Object(members) if members.is_empty() => Vec::new(),
-        Value::String(text) if text.is_empty() => Vec::new(),
-        one => vec![one],
-    }
 }
 
 /// Writes a failure to the log of the pipe, if it has one.

@@ -1,132 +1,119 @@
-//! Splits a batch into individual events in the format that pipes use. Unlike in a function's
-//! event, the members of a Kinesis record are at the top level. Source:
+//! Converts the records of a batch to the events of a pipe. Unlike in a function's event, the
+//! members of a Kinesis record are at the top level. Source:
 //! <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-pipes-event-source.html>.
 
-use serde_json::{Map, Value, json};
+use hearth_kit::CallError;
+use hearth_lambda::mapping::delivery::{RawObject, SourceBatch};
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+/// The maximum number of events in an enrichment's response: ten for each record of the largest
+/// batch.
+const ENRICHED_MAX: usize = 100_000;
 
 /// One event of a batch from the pipe's source.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PipeEvent {
     /// The id with which a target reports that this event failed: "For Amazon SQS, this is the
-    /// `messageId`. For Kinesis and DynamoDB, this is the `eventID`."
-    pub(crate) id: String,
-    /// The id with which the event source reader identifies the event, such as the sequence number
-    /// of a stream record.
-    pub(crate) key: String,
-    pub(crate) value: Value,
+    /// `messageId`. For Kinesis and DynamoDB, this is the `eventID`." RabbitMQ's events have none.
+    pub(crate) id: Option<String>,
+    pub(crate) json: String,
 }
 
-/// Returns the events of a batch, which has the format of a function's event.
-pub(crate) fn events(batch: &[u8]) -> Vec<PipeEvent> {
-    let batch: Value = hearth_core::json::from_slice(batch).unwrap_or_default();
-    let Value::Object(mut batch) = batch else {
-        return Vec::new();
-    };
-    let of_broker = batch.remove("rmqMessagesByQueue");
-    let of_broker = of_broker.or_else(|| batch.remove("records"));
-    match (batch.remove("Records"), of_broker) {
-        (Some(Value::Array(records)), _) => records.into_iter().map(event).collect(),
-        (_, Some(Value::Object(partitions))) => partitions
-            .into_iter()
-            .flat_map(|(partition, records)| partition_events(&batch, &partition, records))
-            .collect(),
-        _ => Vec::new(),
-    }
-}
-
-/// Returns the events of an Apache Kafka partition or a RabbitMQ queue. Each gets a copy of the
-/// batch-level members.
-fn partition_events(batch: &Map<String, Value>, partition: &str, records: Value) -> Vec<PipeEvent> {
-    let records = match records {
-        Value::Array(records) => records.into_iter(),
-        _ => Vec::new().into_iter(),
-    };
-    let item = records.filter_map(|record| match record {
-        Value::Object(item) => Some(item),
-        _ => None,
-    });
-    item.map(|item| {
-        let offset = item.get("offset").map(Value::to_string).unwrap_or_default();
-        let mut value = batch.clone();
-        value.insert("eventSourceKey".to_owned(), partition.into());
-        value.extend(item);
-        PipeEvent {
-            id: offset.clone(),
-            key: offset,
-            value: value.into(),
-        }
+/// Returns one event for each record of a batch.
+pub(crate) fn events(batch: &SourceBatch) -> Result<Vec<PipeEvent>, CallError> {
+    let events = batch.records.iter().map(|one| event(one, &batch.shared));
+    events.collect::<Result<Vec<_>, _>>().map_err(|_| {
+        // The parser's error can quote the record.
+        CallError::new("InternalFailure", "A record of the source is invalid.", 500)
     })
-    .collect()
 }
 
-fn event(mut record: Value) -> PipeEvent {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let id = ["messageId", "eventID"]
-        .map(|name| text(&record[name]))
-        .concat();
-    let numbers = [
-        &record["kinesis"]["sequenceNumber"],
-        &record["dynamodb"]["SequenceNumber"],
-    ];
-    let number = numbers.map(text).concat();
-    let nested = record
-        .as_object_mut()
-        .and_then(|record| record.remove("kinesis"));
-    if let (Some(Value::Object(nested)), Some(record)) = (nested, record.as_object_mut()) {
-        record.extend(nested);
+fn event(record: &[u8], shared: &[(&str, String)]) -> Result<PipeEvent, serde_json::Error> {
+    let mut members: RawObject = serde_json::from_slice(record)?;
+    members.flatten("kinesis")?;
+    for (name, value) in shared {
+        members.insert(name, &Value::from(value.as_str()));
     }
-    PipeEvent {
-        key: if number.is_empty() {
-            id.clone()
-        } else {
-            number
-        },
-        id,
-        value: record,
-    }
+    let id = match members.get("messageId").or_else(|| members.get("eventID")) {
+        Some(id) => Some(serde_json::from_str::<String>(id)?),
+        None => members.get("offset").map(str::to_owned),
+    };
+    let json = members.to_string();
+    Ok(PipeEvent { id, json })
 }
 
-/// Returns the response for the source's reader: the events that must be redelivered.
-pub(crate) fn batch_response<'a>(failed: impl Iterator<Item = &'a PipeEvent>) -> String {
-    let items = failed.map(|event| json!({ "itemIdentifier": event.key }));
-    let mut response = Map::new();
-    response.insert("batchItemFailures".to_owned(), items.collect());
-    Value::Object(response).to_string()
+/// Returns the events in an enrichment's response, each as JSON. "If you don't want to invoke the
+/// target, return an empty response, such as `""`, `{}`, or `[]`."
+pub(crate) fn enriched_events(response: &str) -> Result<Vec<String>, CallError> {
+    let invalid = |text: &str| CallError::new("InvalidEnrichmentResponse", text, 400);
+    let not_json = |_: serde_json::Error| invalid("The enrichment must return JSON.");
+    if response.trim().is_empty() {
+        return Ok(Vec::new());
+    }
+    let raw: &RawValue = serde_json::from_str(response).map_err(not_json)?;
+    let json = compact(raw.get());
+    if ["null", "\"\"", "{}"].contains(&json.as_str()) {
+        return Ok(Vec::new());
+    }
+    if !json.starts_with('[') {
+        return Ok(vec![json]);
+    }
+    let items: Vec<&RawValue> = serde_json::from_str(&json).map_err(not_json)?;
+    if items.len() > ENRICHED_MAX {
+        let text = format!("The enrichment must return at most {ENRICHED_MAX} events.");
+        return Err(invalid(&text));
+    }
+    Ok(items.iter().map(|item| item.get().to_owned()).collect())
+}
+
+/// Removes the white space between the tokens of valid JSON.
+fn compact(json: &str) -> String {
+    let (mut is_string, mut is_escaped) = (false, false);
+    let mut json = json.to_owned();
+    json.retain(|character| {
+        is_string ^= character == '"' && !is_escaped;
+        is_escaped = character == '\\' && !is_escaped;
+        is_string || !character.is_ascii_whitespace()
+    });
+    json
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
-    fn events_are_alone_and_flat() {
-        let records = json!({"Records": [
-            {"messageId": "m", "body": "b"},
-            {"eventID": "shard:7", "kinesis": {"sequenceNumber": "7", "data": "aGk="}, "eventSource": "aws:kinesis"},
-            {"eventID": "e", "dynamodb": {"SequenceNumber": "9"}},
-        ]});
-        let events = events(records.to_string().as_bytes());
-        let ids = events.iter().map(|one| (one.id.as_str(), one.key.as_str()));
-        assert_eq!(
-            ids.collect::<Vec<_>>(),
-            [("m", "m"), ("shard:7", "7"), ("e", "9")]
-        );
-        let flat = json!({
-            "eventID": "shard:7", "sequenceNumber": "7", "data": "aGk=", "eventSource": "aws:kinesis",
-        });
-        assert_eq!(events[1].value, flat);
-        let again = batch_response(events.iter().skip(2));
-        assert_eq!(again, r#"{"batchItemFailures":[{"itemIdentifier":"9"}]}"#);
-        assert!(super::events(b"[]").is_empty());
-        let topic = json!({"eventSource": "SelfManagedKafka", "records": {"t-0": [{"offset": 5}]}});
-        let events = super::events(topic.to_string().as_bytes());
-        let event =
-            json!({"eventSource": "SelfManagedKafka", "eventSourceKey": "t-0", "offset": 5});
-        assert_eq!((events[0].key.as_str(), &events[0].value), ("5", &event));
-        let queue =
-            json!({"eventSource": "aws:rmq", "rmqMessagesByQueue": {"q::/": [{"data": "aGk="}]}});
-        let events = super::events(queue.to_string().as_bytes());
-        let event = json!({"eventSource": "aws:rmq", "eventSourceKey": "q::/", "data": "aGk="});
-        assert_eq!((events[0].key.as_str(), &events[0].value), ("", &event));
+    fn events_are_flat_and_have_the_shared_members() {
+        let read = |record: Value, shared: &[(&str, String)]| {
+            let event = event(record.to_string().as_bytes(), shared).unwrap();
+            let value: Value = serde_json::from_str(&event.json).unwrap();
+            json!([event.id, value])
+        };
+        let message = json!({"messageId": "m", "body": "b"});
+        assert_eq!(read(message.clone(), &[]), json!(["m", message]));
+        let nested = json!({"eventID": "shard:7", "kinesis": {"sequenceNumber": "7"}});
+        let flat = json!({"eventID": "shard:7", "sequenceNumber": "7"});
+        assert_eq!(read(nested, &[]), json!(["shard:7", flat]));
+        let shared = [("eventSourceKey", "k".to_owned())];
+        let kafka = json!(["5", {"eventSourceKey": "k", "offset": 5}]);
+        assert_eq!(read(json!({"offset": 5}), &shared), kafka);
+        let rabbit = json!([null, {"eventSourceKey": "k", "data": "aGk="}]);
+        assert_eq!(read(json!({"data": "aGk="}), &shared), rabbit);
+        assert!(event(b"[]", &[]).is_err());
+    }
+
+    #[test]
+    fn only_an_empty_response_of_an_enrichment_has_no_events() {
+        for empty in ["", "null", "\"\"", "{ }", "[ ]"] {
+            assert!(enriched_events(empty).unwrap().is_empty(), "{empty}");
+        }
+        let events = enriched_events(r#"[ {"a": "b \" c\\"}, 1 ]"#).unwrap();
+        assert_eq!(events, [r#"{"a":"b \" c\\"}"#, "1"]);
+        let dense = format!("[{}]", vec![r#"{"":0}"#; 50_000].join(","));
+        assert_eq!(enriched_events(&dense).unwrap().len(), 50_000);
+        assert!(enriched_events("[1").is_err());
     }
 }

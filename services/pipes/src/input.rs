@@ -6,9 +6,14 @@ use base64::engine::general_purpose::STANDARD;
 use hearth_events::{fill_template, find_path};
 use hearth_kit::CallError;
 use hearth_lambda::mapping::Pipe;
+use hearth_lambda::mapping::delivery::Payload;
 use serde_json::Value;
 
 use crate::documents::PipeSettings;
+
+/// The size up to which a payload is parsed however many values it has: that of the largest message
+/// of SQS. Only one event is parsed at a time.
+const DENSE_PAYLOAD_MAX_BYTES: usize = 1 << 20;
 
 /// The values that a template can refer to besides the event.
 pub(crate) struct PipeVariables<'a> {
@@ -20,30 +25,52 @@ pub(crate) struct PipeVariables<'a> {
     pub(crate) at: String,
 }
 
+fn too_complex() -> CallError {
+    let text =
+        "The event has too many values or levels for a JSON path. Remove the path from the pipe.";
+    CallError::new("EventTooComplex", text, 400)
+}
+
+/// Parses one event. The source's limit for a record, or that for a response, bounds its size.
+fn parse(event: &str) -> Result<Value, CallError> {
+    serde_json::from_str(event).map_err(|_| too_complex())
+}
+
 /// Returns an event with its encoded fields replaced by the JSON that they contain: "EventBridge
 /// transforms these fields into valid JSON so sub-values can be referenced directly."
-pub(crate) fn decoded(event: &Value) -> Value {
-    let mut event = event.clone();
-    let Some(members) = event.as_object_mut() else {
-        return event;
-    };
+///
+/// # Errors
+/// A path in `usage`, which is a template or the JSON of parameters, leads into a field that cannot
+/// be parsed.
+pub(crate) fn decoded(event: &str, usage: &str) -> Result<Value, CallError> {
+    let mut event = parse(event)?;
     for (name, is_encoded) in [("body", false), ("data", true), ("value", true)] {
-        let Some(Value::String(text)) = members.get(name) else {
+        let Some(Value::String(text)) = event.get(name) else {
             continue;
         };
-        let json = if is_encoded {
-            STANDARD
-                .decode(text)
-                .ok()
-                .and_then(|bytes| hearth_core::json::from_slice(&bytes).ok())
+        let bytes = if is_encoded {
+            // An enrichment's event may have any text in these fields.
+            let Ok(bytes) = STANDARD.decode(text) else {
+                continue;
+            };
+            bytes
         } else {
-            hearth_core::json::from_str(text).ok()
+            text.clone().into_bytes()
         };
-        if let Some(json) = json {
-            members.insert(name.to_owned(), json);
-        }
+        let is_used =
+            usage.contains(&format!("$.{name}")) || usage.contains("aws.pipes.event.json");
+        event[name] = match Payload::parse(&bytes) {
+            Payload::Json(json) => json,
+            Payload::TooComplex if is_used && bytes.len() > DENSE_PAYLOAD_MAX_BYTES => {
+                return Err(too_complex());
+            }
+            Payload::TooComplex if is_used => {
+                serde_json::from_slice(&bytes).map_err(|_| too_complex())?
+            }
+            Payload::TooComplex | Payload::Text => continue,
+        };
     }
-    event
+    Ok(event)
 }
 
 /// Returns the input for one event, as text. Without a template, it is the event itself.
@@ -52,13 +79,21 @@ pub(crate) fn decoded(event: &Value) -> Value {
 /// The template does not produce JSON for this event.
 pub(crate) fn input(
     template: Option<&str>,
-    event: &Value,
+    event: &str,
     facts: &PipeVariables<'_>,
 ) -> Result<String, CallError> {
     let Some(template) = template.filter(|template| !template.is_empty()) else {
-        return Ok(text(event));
+        return if event.starts_with('"') {
+            parse(event).map(|string| text(&string))
+        } else {
+            Ok(event.to_owned())
+        };
     };
-    let readable = decoded(event);
+    let readable = decoded(event, template)?;
+    let original = template
+        .contains("<aws.pipes.event>")
+        .then(|| parse(event))
+        .transpose()?;
     let PipeVariables {
         pipe, settings, at, ..
     } = facts;
@@ -69,7 +104,7 @@ pub(crate) fn input(
         "aws.pipes.enrichment-arn" => Some(settings.enrichment.as_deref().into()),
         "aws.pipes.target-arn" => Some(settings.target.as_str().into()),
         "aws.pipes.event.ingestion-time" => Some(at.as_str().into()),
-        "aws.pipes.event" => Some(event.clone()),
+        "aws.pipes.event" => original.clone(),
         "aws.pipes.event.json" => Some(readable.clone()),
         // A path to a field that the event lacks yields an empty string.
         path => path
@@ -83,7 +118,7 @@ pub(crate) fn input(
 }
 
 /// Returns a value as text. A string has no quotation marks.
-pub(crate) fn text(value: &Value) -> String {
+fn text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         value => value.to_string(),

@@ -7,7 +7,7 @@
 //!   of a pipe's source.
 //! - The readers of event sources read a pipe's source as they read that of a mapping
 //!   (`services/lambda/src/sources/`). They forward each batch to [`pass`].
-//! - `events` splits a batch into events, `input` has the templates, and `target` calls enrichments
+//! - `events` converts records to events, `input` has the templates, and `target` calls enrichments
 //!   and targets.
 
 mod batch;

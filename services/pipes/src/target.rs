@@ -1,31 +1,77 @@
 //! Calls of enrichments and targets, with the permissions of the pipe's role.
 //! Source: <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-pipes-event-target.html>.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
+
 use hearth_core::Arn;
+use hearth_core::limits::{ASYNC_REQUEST_MAX_BYTES, SYNC_REQUEST_MAX_BYTES};
 use hearth_events::model::HttpParameters;
 use hearth_events::{call_api, call_destination};
 use hearth_kit::requests::{BusEvent, EventTime, Invoke};
 use hearth_kit::{AccessQuery, CallError, Context, Error, Target, TargetKind, TargetMessage};
+use hearth_lambda::mapping::delivery::reported_failures;
 use serde_json::Value;
 
 use crate::documents::PipeSettings;
-use crate::input::{PipeVariables, decoded, setting, text};
+use crate::input::{PipeVariables, decoded, input, setting};
 use crate::invalid;
 
 /// An event to be sent to the target.
 pub(crate) struct OutgoingEvent {
-    /// The event, for settings that refer to a part of it.
-    pub(crate) event: Value,
+    /// The event as JSON, for settings that refer to a part of it.
+    event: String,
     /// The input for the target.
-    pub(crate) input: String,
+    input: String,
+}
+
+impl OutgoingEvent {
+    /// Applies a template to events.
+    pub(crate) fn all(
+        events: Vec<String>,
+        template: Option<&str>,
+        facts: &PipeVariables<'_>,
+    ) -> Result<Vec<Self>, CallError> {
+        let mut all = Vec::new();
+        for event in events {
+            let input = input(template, &event, facts)?;
+            all.push(Self { event, input });
+        }
+        Ok(all)
+    }
+
+    /// Returns the value to which the paths in `parameters` refer. Without a path, the event is not
+    /// parsed.
+    fn value_for(&self, parameters: &impl serde::Serialize) -> Result<Value, CallError> {
+        let usage = serde_json::to_string(parameters).map_err(invalid_parameters)?;
+        if usage.contains("\"$.") {
+            decoded(&self.event, &usage)
+        } else {
+            Ok(Value::Null)
+        }
+    }
+}
+
+fn invalid_parameters(error: serde_json::Error) -> CallError {
+    CallError::new("InternalFailure", error.to_string(), 500)
 }
 
 /// The events that the target did not accept.
-pub(crate) enum FailedEvents {
-    /// The positions of the rejected events in the list that was sent.
-    Places(Vec<usize>),
-    /// The ids that the target reported.
-    Ids(Vec<String>),
+#[derive(Default)]
+pub(crate) struct FailedEvents {
+    /// Their positions in the list that was sent.
+    pub(crate) places: BTreeSet<usize>,
+    /// The ids that a function reported.
+    pub(crate) ids: BTreeSet<String>,
+}
+
+impl From<Vec<usize>> for FailedEvents {
+    fn from(places: Vec<usize>) -> Self {
+        Self {
+            places: places.into_iter().collect(),
+            ids: BTreeSet::new(),
+        }
+    }
 }
 
 /// Whether an ARN is that of an HTTP endpoint: an API destination, or an API.
@@ -66,40 +112,50 @@ pub(crate) fn check(settings: &PipeSettings) -> Result<(), Error> {
     }
 }
 
-/// Returns inputs as a JSON array. An input that is not JSON becomes a string.
-pub(crate) fn array<'a>(inputs: impl Iterator<Item = &'a str>) -> String {
-    let is_json = |text: &str| serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
-    let inputs = inputs.map(|text| {
-        if is_json(text) {
-            text.to_owned()
-        } else {
-            Value::from(text).to_string()
+/// Packs inputs into JSON arrays of at most `max_bytes`, each with the positions of its inputs. An
+/// input that is not JSON becomes a string. One that is too large has an array of its own.
+pub(crate) fn arrays(events: &[OutgoingEvent], max_bytes: usize) -> Vec<(Range<usize>, String)> {
+    let mut arrays: Vec<(Range<usize>, String)> = Vec::new();
+    for (place, OutgoingEvent { input, .. }) in events.iter().enumerate() {
+        let item = match serde_json::from_str::<serde::de::IgnoredAny>(input) {
+            Ok(_) => input.clone(),
+            Err(_) => Value::from(input.as_str()).to_string(),
+        };
+        match arrays.last_mut() {
+            Some((places, array)) if array.len() + item.len() < max_bytes => {
+                array.pop();
+                array.extend([",", item.as_str(), "]"]);
+                places.end += 1;
+            }
+            _ => arrays.push((place..place + 1, format!("[{item}]"))),
         }
-    });
-    format!("[{}]", inputs.collect::<Vec<_>>().join(","))
+    }
+    arrays
 }
 
-/// Invokes a function and returns its JSON response.
-pub(crate) async fn invoke(cx: &Context, arn: &str, payload: String) -> Result<Value, CallError> {
-    let response = cx.send(&Invoke::new(arn, &payload)).await?;
-    let payload = hearth_core::json::from_str(&response.payload).unwrap_or_default();
+/// Invokes a function and returns its response.
+pub(crate) async fn invoke(cx: &Context, arn: &str, payload: &str) -> Result<String, CallError> {
+    let response = cx.send(&Invoke::new(arn, payload)).await?;
     match response.function_error {
-        None => Ok(payload),
-        Some(_) => Err(CallError::new("FunctionError", payload.to_string(), 400)),
+        None => Ok(response.payload),
+        Some(_) => Err(CallError::new("FunctionError", response.payload, 400)),
     }
 }
 
-/// Sends one event to an HTTP endpoint and returns the response: JSON or text.
+/// Sends one event to an HTTP endpoint and returns the response as JSON. Text becomes a string.
 pub(crate) async fn request(
     cx: &Context,
     arn: &str,
     parameters: Option<HttpParameters>,
     sent: &OutgoingEvent,
-) -> Result<Value, CallError> {
+) -> Result<String, CallError> {
     let Arn {
         service, resource, ..
     } = Arn::parts(arn);
-    let parameters = parameters.map(|parameters| parameters.resolve_paths(&decoded(&sent.event)));
+    let parameters = match parameters {
+        Some(parameters) => Some(parameters.resolve_paths(&sent.value_for(&parameters)?)),
+        None => None,
+    };
     let response = match service {
         "execute-api" => {
             cx.permissions
@@ -114,15 +170,20 @@ pub(crate) async fn request(
         "SDK_CLIENT_ERROR" | "BadGateway" => CallError::new(failure.code, failure.message, 400),
         _ => failure,
     })?;
-    let body = response.body();
-    let plain = || Value::from(String::from_utf8_lossy(body));
-    Ok(hearth_core::json::from_slice(body).unwrap_or_else(|_| plain()))
+    let body = String::from_utf8_lossy(response.body());
+    Ok(match serde_json::from_str::<serde::de::IgnoredAny>(&body) {
+        Ok(_) => body.into_owned(),
+        Err(_) => Value::from(body).to_string(),
+    })
 }
 
 /// Converts the HTTP parameters of an enrichment or a target to the common type. The conversion
 /// goes through JSON, because all these types have the same member names.
-pub(crate) fn http(parameters: Option<&impl serde::Serialize>) -> Option<HttpParameters> {
-    serde_json::from_value(serde_json::to_value(parameters?).ok()?).ok()
+pub(crate) fn http(
+    parameters: Option<&impl serde::Serialize>,
+) -> Result<Option<HttpParameters>, CallError> {
+    let value = serde_json::to_value(parameters).map_err(invalid_parameters)?;
+    serde_json::from_value(value).map_err(invalid_parameters)
 }
 
 /// Sends events to the target of a pipe. Returns those that the target did not accept.
@@ -135,17 +196,15 @@ pub(crate) async fn send(
     if is_web(arn) {
         return to_web(cx, facts.settings, events)
             .await
-            .map(FailedEvents::Places);
+            .map(FailedEvents::from);
     }
     let target = Target::new(arn);
     let kind = target.kind()?;
     if kind == TargetKind::Function {
         return to_function(cx, facts.settings, events).await;
     }
-    let options: Vec<_> = events
-        .iter()
-        .map(|sent| options(kind, facts, sent))
-        .collect();
+    let options = events.iter().map(|sent| options(kind, facts, sent));
+    let options = options.collect::<Result<Vec<_>, _>>()?;
     let messages = events
         .iter()
         .zip(&options)
@@ -157,7 +216,7 @@ pub(crate) async fn send(
             ..TargetMessage::new(&sent.input)
         });
     let failed = target.send_all(cx, &messages.collect::<Vec<_>>()).await?;
-    Ok(FailedEvents::Places(failed))
+    Ok(failed.into())
 }
 
 /// Sends events to an HTTP endpoint one by one. Returns the indexes of those that it did not
@@ -168,7 +227,7 @@ async fn to_web(
     events: &[OutgoingEvent],
 ) -> Result<Vec<usize>, CallError> {
     let parameters = settings.target_parameters.as_ref();
-    let parameters = http(parameters.and_then(|all| all.http_parameters.as_ref()));
+    let parameters = http(parameters.and_then(|all| all.http_parameters.as_ref()))?;
     let mut failed = Vec::new();
     for (place, event) in events.iter().enumerate() {
         match request(cx, &settings.target, parameters.clone(), event).await {
@@ -181,30 +240,45 @@ async fn to_web(
 }
 
 /// Invokes a function with all events: "the entire JSON array is sent in one request. The request
-/// is sent as a JSON array even if the batch size is 1."
+/// is sent as a JSON array even if the batch size is 1." Events that exceed a request follow in
+/// further requests, until one fails.
 async fn to_function(
     cx: &Context,
     settings: &PipeSettings,
     events: &[OutgoingEvent],
 ) -> Result<FailedEvents, CallError> {
     let arn = settings.target.as_str();
-    let payload = array(events.iter().map(|event| event.input.as_str()));
     let all = settings.target_parameters.as_ref();
     let parameters = all.and_then(|all| all.lambda_function_parameters.as_ref());
     let kind = parameters.and_then(|parameters| parameters.invocation_type.as_deref());
     if kind == Some("FIRE_AND_FORGET") {
-        Target::new(arn)
-            .send(cx, TargetMessage::new(&payload))
-            .await?;
-        return Ok(FailedEvents::Places(Vec::new()));
+        let arrays = arrays(events, ASYNC_REQUEST_MAX_BYTES);
+        let messages: Vec<_> = arrays
+            .iter()
+            .map(|(_, array)| TargetMessage::new(array))
+            .collect();
+        let failed = Target::new(arn).send_all(cx, &messages).await?;
+        let places = failed.into_iter().flat_map(|index| arrays[index].0.clone());
+        return Ok(places.collect::<Vec<_>>().into());
     }
-    let response = invoke(cx, arn, payload).await?;
-    let items = response["batchItemFailures"]
-        .as_array()
-        .into_iter()
-        .flatten();
-    let ids = items.map(|item| text(&item["itemIdentifier"]));
-    Ok(FailedEvents::Ids(ids.collect()))
+    let mut failed = FailedEvents::default();
+    for (places, array) in arrays(events, SYNC_REQUEST_MAX_BYTES) {
+        if !failed.ids.is_empty() || !failed.places.is_empty() {
+            failed.places.extend(places);
+            continue;
+        }
+        match invoke(cx, arn, &array).await {
+            // Only an object can report failures.
+            Ok(response) if !response.trim_start().starts_with('{') => {}
+            Ok(response) => match reported_failures(response.as_bytes()) {
+                Some(ids) => failed.ids = ids,
+                None => failed.places.extend(places),
+            },
+            Err(failure) if places.start == 0 => return Err(failure),
+            Err(_) => failed.places.extend(places),
+        }
+    }
+    Ok(failed)
 }
 
 /// The members of a [`TargetMessage`] that a pipe's target parameters set.
@@ -217,8 +291,12 @@ struct MessageOptions {
 }
 
 /// Evaluates the target parameters for one event.
-fn options(kind: TargetKind, facts: &PipeVariables<'_>, sent: &OutgoingEvent) -> MessageOptions {
-    let event = decoded(&sent.event);
+fn options(
+    kind: TargetKind,
+    facts: &PipeVariables<'_>,
+    sent: &OutgoingEvent,
+) -> Result<MessageOptions, CallError> {
+    let event = sent.value_for(&facts.settings.target_parameters)?;
     let value = |parameter: Option<String>| setting(parameter.as_ref(), &event);
     let all = facts.settings.target_parameters.clone().unwrap_or_default();
     let mut options = MessageOptions::default();
@@ -257,5 +335,5 @@ fn options(kind: TargetKind, facts: &PipeVariables<'_>, sent: &OutgoingEvent) ->
         }
         TargetKind::Function | TargetKind::Topic | TargetKind::FirehoseStream => {}
     }
-    options
+    Ok(options)
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use hearth_aws_protocol::model::Model;
 use hearth_kit::{Context, InMemoryPlatform, SerializedOutput, Service, run};
-use hearth_lambda::mapping::Pipe;
+use hearth_lambda::mapping::{Pipe, queue};
 use http::Response;
 use serde_json::{Value, json};
 
@@ -108,9 +108,9 @@ impl TestEnv {
             .map_err(|error| (error.code().name.to_owned(), error.message().to_owned()))
     }
 
-    /// Creates a pipe, and passes a batch through it. Returns the response and the calls to other
-    /// services.
-    fn pass(&self, pipe: Value, records: Value) -> (Value, Vec<Value>) {
+    /// Creates a pipe, and passes a batch through it. Returns the indexes of the records to retry,
+    /// and the calls to other services.
+    fn pass(&self, pipe: Value, records: Value) -> (Vec<usize>, Vec<Value>) {
         let mut input = json!({"Name": "p.1", "RoleArn": ROLE, "Source": QUEUE});
         input
             .as_object_mut()
@@ -118,11 +118,17 @@ impl TestEnv {
             .extend(pipe.as_object().unwrap().clone());
         self.call("CreatePipe", input).unwrap();
         let pipe = run(self.cx.get::<Pipe>("p.1")).unwrap().unwrap().value;
-        let batch = json!({ "Records": records }).to_string();
-        let response = run(crate::pass(&self.cx, &pipe, batch.as_bytes())).unwrap();
+        let records: Vec<String> = records
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(Value::to_string)
+            .collect();
+        let (count, batch) = queue::events(&records).remove(0);
+        let outcomes = run(crate::pass(&self.cx, &pipe, &batch)).unwrap();
         self.call("DeletePipe", json!({"Name": "p.1"})).unwrap();
         let seen = std::mem::take(&mut *self.seen.lock().unwrap());
-        (serde_json::from_str(&response).unwrap(), seen)
+        (outcomes.retried(count).collect(), seen)
     }
 }
 
@@ -236,7 +242,7 @@ fn events_pass_through_an_enrichment_and_templates() {
         message("2", &json!({"n": "drop"}))
     ]);
     let (response, seen) = world.pass(pipe.clone(), records);
-    assert_eq!(response, json!({"batchItemFailures": []}));
+    assert!(response.is_empty());
     let enriched = json!([{"n": 1, "by": "p.1"}, {"n": "drop", "by": "p.1"}]);
     assert_eq!(seen[0]["Payload"], enriched);
     let entry = json!([{"Id": "0", "MessageBody": "n is 1", "MessageGroupId": "p.1"}]);
@@ -247,14 +253,20 @@ fn events_pass_through_an_enrichment_and_templates() {
 }
 
 #[test]
+fn a_template_reads_a_body_with_many_values() {
+    let pipe = json!({"Target": QUEUE, "TargetParameters": {"InputTemplate": "n is <$.body.n>"}});
+    let body = json!({"n": 1, "list": vec![json!({"": 0}); 50_000]});
+    let (retried, seen) = TestEnv::new().pass(pipe, json!([message("1", &body)]));
+    assert!(retried.is_empty());
+    assert_eq!(seen[0]["Entries"][0]["MessageBody"], "n is 1");
+}
+
+#[test]
 fn events_that_the_target_did_not_take_come_again() {
     let world = TestEnv::new();
     let records = json!([message("1", &json!("good")), message("2", &json!("bad"))]);
     let (response, seen) = world.pass(json!({"Target": format!("{QUEUE}2")}), records.clone());
-    assert_eq!(
-        response,
-        json!({"batchItemFailures": [{"itemIdentifier": "2"}]})
-    );
+    assert_eq!(response, [1_usize]);
     let body: Value =
         serde_json::from_str(seen[0]["Entries"][0]["MessageBody"].as_str().unwrap()).unwrap();
     assert_eq!(body, records[0], "the whole event");
@@ -262,18 +274,14 @@ fn events_that_the_target_did_not_take_come_again() {
     let enriched =
         json!({"Enrichment": format!("{FUNCTION}-enrich"), "Target": format!("{QUEUE}2")});
     let (response, _) = world.pass(enriched, records);
-    let all = json!([{"itemIdentifier": "1"}, {"itemIdentifier": "2"}]);
-    assert_eq!(response["batchItemFailures"], all);
+    assert_eq!(response, [0_usize, 1]);
 
     let streamed = |id: &str, data: &str| json!({"eventID": id, "kinesis": {"sequenceNumber": format!("n{id}"), "data": data}});
     let (response, _) = world.pass(
         json!({"Target": FUNCTION}),
         json!([streamed("1", "bad"), streamed("2", "good")]),
     );
-    assert_eq!(
-        response,
-        json!({"batchItemFailures": [{"itemIdentifier": "n1"}]})
-    );
+    assert_eq!(response, [0_usize]);
 
     let bus = "arn:aws:events:us-east-1:123456789012:event-bus/default";
     let (_, seen) = world.pass(

@@ -2,12 +2,14 @@
 //! <https://docs.aws.amazon.com/lambda/latest/dg/invocation-eventfiltering.html>.
 
 use hearth_kit::pattern::{NormalizedEvent, Pattern};
+use serde::Serialize;
 use serde_json::Value;
 
 use super::ModelFields;
+use super::delivery::Payload;
 
 /// The filters of a mapping. An event passes if it matches one of them. A pattern that this release
-/// does not understand is `None` and matches no event.
+/// does not understand is `None` and matches every event, so that none is lost.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Filters(Vec<Option<Pattern>>);
 
@@ -30,8 +32,7 @@ impl Filters {
         self.0.len()
     }
 
-    /// Whether all filter patterns are valid. An invalid pattern matches no event, so a mapping
-    /// with one would delete all messages of its queue unprocessed.
+    /// Whether all filter patterns are valid.
     pub(super) fn are_valid(&self) -> bool {
         self.0.iter().all(Option::is_some)
     }
@@ -45,7 +46,28 @@ impl Filters {
     pub fn accept(&self, event: &Value, text: Option<&str>) -> bool {
         let event = NormalizedEvent::from(event);
         let matches = |pattern: &Pattern| pattern.matches_with_text(&event, text) != Ok(false);
-        self.is_empty() || self.0.iter().flatten().any(matches)
+        self.is_empty() || !self.are_valid() || self.0.iter().flatten().any(matches)
+    }
+
+    /// Whether an event passes the filters, with its field `name` replaced by the JSON in `payload`.
+    /// A payload that is too complex to parse passes.
+    pub(super) fn accept_payload(
+        &self,
+        event: &impl Serialize,
+        name: &str,
+        payload: &[u8],
+    ) -> bool {
+        if self.is_empty() {
+            return true;
+        }
+        match (serde_json::to_value(event), Payload::parse(payload)) {
+            (Ok(mut event), Payload::Json(value)) => {
+                event[name] = value;
+                self.accept(&event, None)
+            }
+            (Ok(event), Payload::Text) => self.accept(&event, Some(name)),
+            (Err(_), _) | (_, Payload::TooComplex) => true,
+        }
     }
 }
 
@@ -60,12 +82,29 @@ mod tests {
         let mut members = ModelFields::default();
         assert!(Filters::from_fields(&members).accept(&json!({}), None));
         let criteria = json!({"Filters": [
-            {"Pattern": r#"{"a":[1]}"#}, {"Pattern": r#"{"a":[2]}"#}, {"Pattern": r#"{"a":3}"#},
+            {"Pattern": r#"{"a":[1]}"#}, {"Pattern": r#"{"a":[2]}"#},
         ]});
         members.put("FilterCriteria", Some(criteria));
         let filters = Filters::from_fields(&members);
         assert!(filters.accept(&json!({"a": 2}), None));
         assert!(!filters.accept(&json!({"a": 3}), None));
         assert!(filters.accept(&json!({"a": vec![3; 2_000_000]}), None));
+    }
+
+    #[test]
+    fn an_event_passes_if_its_payload_or_a_pattern_cannot_be_parsed() {
+        let filters = |pattern: &str| {
+            let mut members = ModelFields::default();
+            members.put(
+                "FilterCriteria",
+                Some(json!({"Filters": [{"Pattern": pattern}]})),
+            );
+            Filters::from_fields(&members)
+        };
+        assert!(filters(r#"{"a":3}"#).accept(&json!({"a": 3}), None));
+        let dense = format!(r#"{{"n":1,"l":[{}]}}"#, vec![r#"{"":0}"#; 50_000].join(","));
+        let (filters, event) = (filters(r#"{"data":{"n":[1]}}"#), json!({"data": ""}));
+        assert!(filters.accept_payload(&event, "data", dense.as_bytes()));
+        assert!(!filters.accept_payload(&event, "data", b"text"));
     }
 }

@@ -3,8 +3,10 @@
 //! `hearth_kit::pattern`. `step` has the states of a mapping.
 //! `hearth_core::source_assignment` chooses the gateway that reads a
 //! mapping. `queue` has the rules for the messages of a queue, `stream` those for the records of
-//! streams and topics, `rabbit` those for the messages of RabbitMQ.
+//! streams and topics, `rabbit` those for the messages of RabbitMQ. `delivery` has the batches and
+//! outcomes that readers exchange with functions and pipes.
 
+pub mod delivery;
 mod filter;
 mod kind;
 mod pipe;

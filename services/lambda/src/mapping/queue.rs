@@ -1,8 +1,8 @@
 //! The rules for a mapping of an SQS queue. They determine how many messages a function gets at a
-//! time, in which form, and which messages it has processed. Source:
+//! time, and in which form. Source:
 //! <https://docs.aws.amazon.com/lambda/latest/dg/with-sqs.html>.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hearth_core::Arn;
@@ -11,6 +11,7 @@ use hearth_kit::requests::QueueMessage;
 use serde::Serialize;
 use serde_json::Value;
 
+use super::delivery::{Payload, SourceBatch};
 use super::{Filters, Mapping, SourceKind};
 
 /// The settings of an event source mapping that reads an SQS queue.
@@ -174,16 +175,20 @@ fn event_record(message: &QueueMessage, queue_arn: &str) -> String {
 /// Whether the message matches the filters. Filters can look into a body that is a JSON object.
 /// They treat any other body as a text.
 fn matches_filters(message: &QueueMessage, filters: &Filters, record: &str) -> bool {
-    if filters.is_empty() || hearth_core::json::is_too_large(message.body.as_bytes()) {
+    if filters.is_empty() {
         return true;
     }
-    let mut record: Value = hearth_core::json::from_str(record).unwrap_or_default();
-    let body: Result<Value, _> = hearth_core::json::from_str(&message.body);
-    let text = body.is_err().then_some("body");
-    if let Ok(body @ Value::Object(_)) = body {
-        record["body"] = body;
+    let body = Payload::parse(message.body.as_bytes());
+    match (serde_json::from_str::<Value>(record), body) {
+        (Ok(mut record), Payload::Json(body @ Value::Object(_))) => {
+            record["body"] = body;
+            filters.accept(&record, None)
+        }
+        (Ok(record), Payload::Json(_)) => filters.accept(&record, None),
+        (Ok(record), Payload::Text) => filters.accept(&record, Some("body")),
+        // The filters cannot be evaluated, so the message must not be deleted.
+        (Err(_), _) | (_, Payload::TooComplex) => true,
     }
-    filters.accept(&record, text)
 }
 
 /// SQS messages that are sent to a function together. The batch grows as messages arrive.
@@ -226,7 +231,7 @@ impl Batch {
 
 /// Packs serialized records into events, in order, with as many records per event as fit into an
 /// invocation request. Each event is returned with the index that follows its last record.
-pub fn events(records: &[String]) -> Vec<(usize, String)> {
+pub fn events(records: &[String]) -> Vec<(usize, SourceBatch)> {
     const FRAME: usize = r#"{"Records":[]}"#.len();
     let mut events = Vec::new();
     let mut begin = 0;
@@ -239,49 +244,11 @@ pub fn events(records: &[String]) -> Vec<(usize, String)> {
         // Take at least one record. If that record alone is too large, the invocation is rejected
         // later.
         let end = begin + fitting.count().max(1);
-        let joined = records[begin..end].join(",");
-        events.push((end, format!(r#"{{"Records":[{joined}]}}"#)));
+        let some: Vec<&str> = records[begin..end].iter().map(String::as_str).collect();
+        events.push((end, SourceBatch::from_records(&some, "}")));
         begin = end;
     }
     events
-}
-
-/// Returns the messages of a batch that must be redelivered, after the function returned without an
-/// error.
-///
-/// "Lambda treats a batch as a complete success if your function returns any of the following: an
-/// empty `batchItemFailures` list, a null `batchItemFailures` list, an empty `EventResponse`, a
-/// null `EventResponse`". A response that Lambda does not understand is a complete failure.
-pub fn failed<'a>(response: &[u8], ids: &BTreeSet<&'a str>) -> BTreeSet<&'a str> {
-    let all = || ids.clone();
-    let response: Value = match response {
-        b"" => Value::Null,
-        text => match hearth_core::json::from_slice(text) {
-            Ok(response) => response,
-            Err(_) => return all(),
-        },
-    };
-    let listed = match &response {
-        Value::Object(members) => members.get("batchItemFailures"),
-        Value::String(text) if text.is_empty() => None,
-        Value::Array(items) if items.is_empty() => None,
-        Value::Null => None,
-        _ => return all(),
-    };
-    let items = match listed {
-        None | Some(Value::Null) => return BTreeSet::new(),
-        Some(Value::Array(items)) => items,
-        Some(_) => return all(),
-    };
-    let named = |item: &Value| {
-        let id = &item["itemIdentifier"];
-        // For Kafka, the item identifier is an object with a partition and an offset instead of a
-        // string.
-        let offset = id["offset"].as_u64().map(|offset| offset.to_string());
-        ids.get(offset.as_deref().or(id.as_str())?).copied()
-    };
-    let named: Option<BTreeSet<&str>> = items.iter().map(named).collect();
-    named.unwrap_or_else(all)
 }
 
 #[cfg(test)]
@@ -458,42 +425,8 @@ mod tests {
         assert!(
             events
                 .iter()
-                .all(|(_, event)| event.len() <= SYNC_REQUEST_MAX_BYTES)
+                .all(|(_, batch)| batch.event.len() <= SYNC_REQUEST_MAX_BYTES)
         );
         assert!(super::events(&[]).is_empty());
-    }
-
-    #[test]
-    fn reported_failures_come_again_and_all_after_an_invalid_report() {
-        let ids = BTreeSet::from(["1", "2"]);
-        let none: &[&str] = &[];
-        let table: [(&str, &[&str]); 13] = [
-            ("", none),
-            ("[]", none),
-            ("null", none),
-            ("{}", none),
-            (r#"{"batchItemFailures":null}"#, none),
-            (r#"{"batchItemFailures":[]}"#, none),
-            (r#"{"batchItemFailures":[{"itemIdentifier":"2"}]}"#, &["2"]),
-            (
-                r#"{"batchItemFailures":[{"itemIdentifier":""}]}"#,
-                &["1", "2"],
-            ),
-            (
-                r#"{"batchItemFailures":[{"itemIdentifier":null}]}"#,
-                &["1", "2"],
-            ),
-            (r#"{"batchItemFailures":[{"id":"2"}]}"#, &["1", "2"]),
-            (
-                r#"{"batchItemFailures":[{"itemIdentifier":"3"}]}"#,
-                &["1", "2"],
-            ),
-            ("[1", &["1", "2"]),
-            (r#""done""#, &["1", "2"]),
-        ];
-        for (response, expected) in table {
-            let found: Vec<&str> = failed(response.as_bytes(), &ids).into_iter().collect();
-            assert_eq!(found, expected, "{response}");
-        }
     }
 }

@@ -10,6 +10,7 @@ use time::OffsetDateTime;
 use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
 
+use super::delivery::SourceBatch;
 use super::kind::BROKER_WAIT_MS;
 use super::{Filters, Mapping};
 
@@ -115,15 +116,7 @@ impl RabbitRules {
     /// filters. The filters match against the message body parsed as JSON.
     pub fn record(&self, message: &RabbitMessage) -> Option<String> {
         let record = message.value();
-        let passes = self.filters.is_empty() || {
-            let mut seen = record.clone();
-            let data = hearth_core::json::from_slice::<Value>(&message.data);
-            let is_text = data.is_err();
-            if let Ok(data) = data {
-                seen["data"] = data;
-            }
-            self.filters.accept(&seen, is_text.then_some("data"))
-        };
+        let passes = self.filters.accept_payload(&record, "data", &message.data);
         passes.then(|| record.to_string())
     }
 
@@ -134,12 +127,14 @@ impl RabbitRules {
     }
 
     /// Returns the event for some records.
-    pub fn event(&self, records: &[String]) -> String {
-        let key = json!(format!("{}::{}", self.queue, self.virtual_host));
-        let (arn, records) = (json!(self.arn), records.join(","));
-        format!(
-            r#"{{"eventSource":"aws:rmq","eventSourceArn":{arn},"rmqMessagesByQueue":{{{key}:[{records}]}}}}"#
-        )
+    pub fn event(&self, records: &[String]) -> SourceBatch {
+        let key = format!("{}::{}", self.queue, self.virtual_host);
+        let shared = vec![
+            ("eventSource", "aws:rmq".to_owned()),
+            ("eventSourceArn", self.arn.clone()),
+        ];
+        let records: Vec<&str> = records.iter().map(String::as_str).collect();
+        SourceBatch::from_broker(shared, "rmqMessagesByQueue", &key, &records)
     }
 
     /// Returns the prefetch count: how many unacknowledged messages the broker may send. `largest`
@@ -234,7 +229,7 @@ mod tests {
         let rules = rules(&json!({"Queues": ["q"], "SourceAccessConfigurations": access}));
         assert_eq!((rules.batch_size, rules.wait_ms), (100, 500));
         let record = rules.record(&message(b"hi")).unwrap();
-        let event: Value = serde_json::from_str(&rules.event(&[record])).unwrap();
+        let event: Value = serde_json::from_str(&rules.event(&[record]).text()).unwrap();
         let expected = json!({
             "eventSource": "aws:rmq", "eventSourceArn": BROKER,
             "rmqMessagesByQueue": {"q::shop": [{

@@ -9,6 +9,7 @@
 //! - `brokers`: the operator's options for message brokers, and `access` the credentials for them;
 //! - `positions`: the stored positions in streams, and results of connections;
 //! - `receiver`: the function or the pipe that gets the events;
+//! - `monitor`: the log lines and metrics of a reader;
 //! - `polls`: the number of simultaneous receives of a reader;
 //! - `count`: the number of batches of a mapping;
 //! - `memory`: the memory budget of all readers.
@@ -17,6 +18,7 @@ mod access;
 mod brokers;
 mod count;
 pub(crate) mod memory;
+mod monitor;
 mod polls;
 mod positions;
 mod queue;

@@ -10,11 +10,9 @@
 //! often. A throttle does not count as one of these receives: the batch waits here for as long as
 //! it is hidden, and nothing more is received until the batch has its next run slot.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use hearth_aws_client::ServiceError;
 use hearth_core::events::FunctionKey;
 use hearth_core::ids::UnixMs;
@@ -28,7 +26,7 @@ use hearth_routing::lineage;
 use hearth_routing::lineage::LineageId;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
 use super::EventSource;
 use super::count::{AsyncCounter, CounterGuard};
@@ -38,7 +36,8 @@ use super::receiver::{EventReceiver, OutgoingEvent, ResolvedReceiver};
 use crate::events::EventRunner;
 use crate::events::retry::AttemptOutcome;
 use crate::events::run_slots::{RunSlot, RunSlots};
-use crate::mapping::queue::{Batch, QueueRules, events, failed};
+use crate::mapping::delivery::{RecordOutcomes, SourceBatch};
+use crate::mapping::queue::{Batch, QueueRules, events};
 
 /// The duration of a long poll of the queue. It is short because a reader that must stop still
 /// waits for the response, which may contain messages, and a gateway that shuts down has little
@@ -230,8 +229,9 @@ impl Reader {
                 PAUSE_MIN
             }
             NoBatchReason::Queue(_) => {
-                self.events.metrics.source_failures.inc();
-                warn!(queue = self.arn, %function, %error, "a queue cannot be read");
+                self.receiver
+                    .monitor
+                    .failure(&self.events, "a queue cannot be read", error);
                 pause
             }
         };
@@ -266,7 +266,12 @@ impl Reader {
             let received = match received.await {
                 Ok(received) => received,
                 Err(error) if is_first => return Err(error.into()),
-                Err(_) => break (0, next.0),
+                Err(error) => {
+                    self.receiver
+                        .monitor
+                        .failure(&self.events, "a queue cannot be read", &error);
+                    break (0, next.0);
+                }
             };
             let metrics = &self.events.metrics;
             metrics.source_messages.inc_by(received.len() as u64);
@@ -326,7 +331,7 @@ impl Reader {
                 }
             }
             let messages = &messages[begin..end];
-            let attempt = self.invoke(found, messages, event.into(), since, &mut run_slot);
+            let attempt = self.invoke(found, messages, event, since, &mut run_slot);
             last = Some(attempt.await);
             begin = end;
         }
@@ -347,8 +352,10 @@ impl Reader {
         });
         let stopped = count - messages.len();
         if stopped > 0 {
-            let (queue, function) = (&self.arn, &self.receiver.key.function);
-            warn!(queue, %function, stopped, "messages would continue a recursive loop, and stay in the queue");
+            let what = "messages would continue a recursive loop, and stay in the queue";
+            self.receiver
+                .monitor
+                .warn(&self.events, what, &format!("{stopped} messages"));
         }
         messages
     }
@@ -360,7 +367,7 @@ impl Reader {
         &self,
         found: &ResolvedReceiver,
         messages: &[QueueMessage],
-        event: Bytes,
+        batch: SourceBatch,
         since: MonotonicMs,
         run_slot: &mut RunSlot,
     ) -> (AttemptOutcome, bool) {
@@ -372,22 +379,25 @@ impl Reader {
             let sent = OutgoingEvent {
                 request_id: self.events.functions.node_env.random.uuid(),
                 trace_id: trace_id.clone(),
-                event: event.clone(),
+                batch: batch.clone(),
                 origin: origin(&self.receiver, messages),
             };
             // Resolve the function again, because its alias may point to another version than when
             // the messages were received.
             let latest = self.receiver.find(&self.events).await;
-            let (end, outcome) = match &latest {
+            let (end, response) = match &latest {
                 Ok(latest) => self.receiver.run(&self.events, sent, latest).await,
                 Err(end) => (*end, None),
             };
-            match (end, outcome) {
-                (AttemptOutcome::Succeeded, Some(outcome)) => {
-                    let is_done = self.settle(found, messages, &outcome.payload).await;
-                    return (end, is_done);
+            let ids: Vec<&str> = messages.iter().map(|m| m.message_id.as_str()).collect();
+            let outcomes = response.map_or_else(RecordOutcomes::default, |response| {
+                response.outcomes(&ids, self.rules.reports_failures)
+            });
+            match end {
+                AttemptOutcome::Succeeded => {
+                    return (end, self.settle(found, messages, &outcomes).await);
                 }
-                (AttemptOutcome::Throttled | AttemptOutcome::SystemError, _) => {
+                AttemptOutcome::Throttled | AttemptOutcome::SystemError => {
                     let _rejected = self.rejected.add();
                     run_slot.release_rejected(end);
                     let hidden_for = match hidden {
@@ -424,7 +434,11 @@ impl Reader {
         let role = found.role();
         let request = self.receiver.sender(&self.events, role);
         let timeout = self.events.services.queue_visibility(&request, &self.arn);
-        timeout.await.unwrap_or(VISIBILITY_DEFAULT)
+        timeout.await.unwrap_or_else(|error| {
+            let what = "the visibility timeout of a queue cannot be read";
+            self.receiver.monitor.warn(&self.events, what, &error);
+            VISIBILITY_DEFAULT
+        })
     }
 
     /// Deletes the processed messages from the queue. Returns whether all messages were processed.
@@ -432,18 +446,13 @@ impl Reader {
         &self,
         found: &ResolvedReceiver,
         messages: &[QueueMessage],
-        response: &[u8],
+        outcomes: &RecordOutcomes,
     ) -> bool {
-        let ids: BTreeSet<&str> = messages.iter().map(|m| m.message_id.as_str()).collect();
-        let failed = if self.rules.reports_failures {
-            failed(response, &ids)
-        } else {
-            BTreeSet::new()
-        };
-        let is_done = |message: &&QueueMessage| !failed.contains(message.message_id.as_str());
-        let done: Vec<&QueueMessage> = messages.iter().filter(is_done).collect();
+        let done = messages.iter().enumerate();
+        let done = done.filter(|(index, _)| outcomes.is_processed(*index));
+        let done: Vec<&QueueMessage> = done.map(|(_, message)| message).collect();
         self.delete(found, &done).await;
-        failed.is_empty()
+        done.len() == messages.len()
     }
 
     async fn delete(&self, found: &ResolvedReceiver, messages: &[&QueueMessage]) {
@@ -458,8 +467,8 @@ impl Reader {
             .services
             .delete_from_queue(&request, &self.arn, &handles);
         if let Err(error) = deleted.await {
-            self.events.metrics.source_failures.inc();
-            warn!(queue = self.arn, %error, "handled messages cannot be deleted from the queue and are delivered again");
+            let what = "handled messages cannot be deleted from the queue and are delivered again";
+            self.receiver.monitor.failure(&self.events, what, &error);
         }
     }
 }

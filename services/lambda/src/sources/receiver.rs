@@ -2,20 +2,21 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use hearth_aws_client::Sender;
 use hearth_core::events::FunctionKey;
-use hearth_core::ids::{AccountId, UnixMs, Version};
+use hearth_core::ids::{AccountId, UnixMs};
 use hearth_core::name::FunctionRef;
 use hearth_records::Trigger;
 use hearth_routing::lineage::LineageId;
 use hearth_routing::{InvocationOrigin, InvokeOutcome};
 
+use super::monitor::SourceMonitor;
 use super::{EventSource, MirroredMapping, MirroredPipe};
 use crate::events::EventRunner;
 use crate::events::retry::AttemptOutcome;
 use crate::events::run::{self, RunParams};
 use crate::mapping::Pipe;
+use crate::mapping::delivery::{RecordOutcomes, SourceBatch};
 use crate::sources::support::{PipeBatch, PipeBatchOutcome};
 
 /// The service that the role of a pipe must trust.
@@ -33,6 +34,7 @@ pub(super) struct EventReceiver {
     function: FunctionRef,
     pipe: Option<Arc<Pipe>>,
     trigger: Trigger,
+    pub(super) monitor: SourceMonitor,
 }
 
 /// The function or pipe that receives a source's events, as looked up at this moment.
@@ -48,8 +50,28 @@ pub(super) enum ResolvedReceiver {
 pub(super) struct OutgoingEvent {
     pub(super) request_id: String,
     pub(super) trace_id: String,
-    pub(super) event: Bytes,
+    pub(super) batch: SourceBatch,
     pub(super) origin: InvocationOrigin,
+}
+
+/// The response of a receiver that ran.
+pub(super) enum ReceiverResponse {
+    Function(InvokeOutcome),
+    Pipe(RecordOutcomes),
+}
+
+impl ReceiverResponse {
+    /// Returns the outcomes of the records `ids`. `reports_failures` says whether a function's
+    /// response lists failed records.
+    pub(super) fn outcomes(self, ids: &[&str], reports_failures: bool) -> RecordOutcomes {
+        match self {
+            Self::Function(outcome) if outcome.function_error.is_empty() => {
+                RecordOutcomes::from_response(&outcome.payload, ids, reports_failures)
+            }
+            Self::Function(_) => RecordOutcomes::default(),
+            Self::Pipe(outcomes) => outcomes,
+        }
+    }
 }
 
 impl EventReceiver {
@@ -57,6 +79,7 @@ impl EventReceiver {
         let mapping = &source.mapping;
         let source_arn = mapping.source_arn.clone();
         Self {
+            monitor: SourceMonitor::new(account.clone(), source),
             key: FunctionKey {
                 account: account.clone(),
                 function: mapping.function.clone(),
@@ -91,7 +114,11 @@ impl EventReceiver {
             Some(pipe) => Ok(ResolvedReceiver::Pipe(Arc::clone(pipe))),
             None => run::find(events, &self.function)
                 .await
-                .map(ResolvedReceiver::Function),
+                .map(ResolvedReceiver::Function)
+                .inspect_err(|end| {
+                    let what = "the function cannot be found";
+                    self.monitor.warn(events, what, &format!("{end:?}"));
+                }),
         }
     }
 
@@ -129,7 +156,7 @@ impl EventReceiver {
         events: &EventRunner,
         sent: OutgoingEvent,
         found: &ResolvedReceiver,
-    ) -> (AttemptOutcome, Option<InvokeOutcome>) {
+    ) -> (AttemptOutcome, Option<ReceiverResponse>) {
         let pipe = match found {
             ResolvedReceiver::Function(found) => {
                 let run = RunParams {
@@ -137,10 +164,15 @@ impl EventReceiver {
                     qualifier: self.function.qualifier.clone(),
                     tenant: None,
                     trace_id: sent.trace_id,
-                    payload: sent.event,
+                    payload: sent.batch.event,
                     origin: sent.origin,
                 };
-                return run::run(events, run, found).await;
+                let (end, outcome) = run::run(events, run, found).await;
+                if outcome.is_none() && end != AttemptOutcome::Throttled {
+                    let what = "the function cannot be invoked";
+                    self.monitor.warn(events, what, &format!("{end:?}"));
+                }
+                return (end, outcome.map(ReceiverResponse::Function));
             }
             ResolvedReceiver::Pipe(pipe) => pipe,
         };
@@ -151,24 +183,30 @@ impl EventReceiver {
             account: &self.key.account,
             pipe,
             trace_id: &sent.trace_id,
-            event: sent.event,
+            records: &sent.batch,
         };
-        let outcome = |payload, error: &str| InvokeOutcome {
-            payload,
-            function_error: error.to_owned(),
-            log_tail: Bytes::new(),
-            trace_id: None,
-            executed_version: Version::Latest,
-        };
+        let what = "a pipe cannot pass events on, and they come again";
         match support.pass(batch).await {
-            PipeBatchOutcome::Done(response) => {
-                (AttemptOutcome::Succeeded, Some(outcome(response, "")))
+            PipeBatchOutcome::Done(outcomes) => {
+                let count = outcomes.retried(sent.batch.records.len()).count();
+                if count > 0 {
+                    let cause = format!("the target did not accept {count} events");
+                    self.monitor.warn(events, what, &cause);
+                }
+                (
+                    AttemptOutcome::Succeeded,
+                    Some(ReceiverResponse::Pipe(outcomes)),
+                )
             }
-            PipeBatchOutcome::Failed => {
-                let failed = outcome(Bytes::new(), "Unhandled");
-                (AttemptOutcome::FunctionError, Some(failed))
+            PipeBatchOutcome::Failed(cause) => {
+                self.monitor.warn(events, what, &cause);
+                let none = ReceiverResponse::Pipe(RecordOutcomes::default());
+                (AttemptOutcome::FunctionError, Some(none))
             }
-            PipeBatchOutcome::Rejected => (AttemptOutcome::SystemError, None),
+            PipeBatchOutcome::Rejected(cause) => {
+                self.monitor.warn(events, what, &cause);
+                (AttemptOutcome::SystemError, None)
+            }
         }
     }
 }

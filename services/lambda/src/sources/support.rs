@@ -4,11 +4,11 @@
 use std::fmt::Debug;
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use hearth_core::ids::AccountId;
 use hearth_kit::Context;
 
 use crate::mapping::Pipe;
+use crate::mapping::delivery::{RecordOutcomes, SourceBatch};
 use crate::sources::Brokers;
 
 /// Events of a pipe that are forwarded together.
@@ -18,20 +18,19 @@ pub struct PipeBatch<'a> {
     pub pipe: &'a Pipe,
     /// The trace that the events continue.
     pub trace_id: &'a str,
-    /// The events, in the form in which functions get them.
-    pub event: Bytes,
+    /// The records of the source.
+    pub records: &'a SourceBatch,
 }
 
 /// The outcome of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PipeBatchOutcome {
-    /// The events were delivered to the pipe's target, except for those in the `batchItemFailures`
-    /// of this response.
-    Done(Bytes),
-    /// The enrichment or the target failed.
-    Failed,
+    /// The pipe has an outcome for each record.
+    Done(RecordOutcomes),
+    /// The enrichment or the target failed. The cause quotes no event, so it can be logged.
+    Failed(String),
     /// The enrichment or the target could not be called. The same events may succeed later.
-    Rejected,
+    Rejected(String),
 }
 
 /// The services of the gateway for readers of event sources.

@@ -23,6 +23,20 @@ pub enum DiscardReason {
     MaximumPayloadSizeExceeded,
 }
 
+impl DiscardReason {
+    /// All reasons.
+    pub const ALL: [Self; 3] = [
+        Self::RetryAttemptsExhausted,
+        Self::RecordAgeExceeded,
+        Self::MaximumPayloadSizeExceeded,
+    ];
+
+    /// Returns the labels of the reason in Prometheus metrics.
+    pub fn labels(self) -> Vec<(&'static str, String)> {
+        vec![("reason", format!("{self:?}"))]
+    }
+}
+
 /// A batch of stream records that is discarded, with the details for the on-failure destination.
 #[derive(Clone, Copy, Debug)]
 pub struct DiscardedBatch<'a> {

@@ -22,6 +22,7 @@ use super::tumbling::{STATE_MAX_BYTES, Window, WindowPart};
 use super::{
     BatchOutcome, DiscardReason, Record, RecordOrigin, ShardPosition, ShardProgress, StreamRules,
 };
+use crate::mapping::delivery::SourceBatch;
 
 /// The maximum bytes of records in memory before reading pauses. This is Hearth's own limit: it
 /// leaves room for the next event while one runs.
@@ -141,14 +142,13 @@ pub struct BatchJob {
 
 impl BatchJob {
     /// Serializes the batch as the JSON event that the function receives.
-    pub fn event(&self, origin: RecordOrigin<'_>) -> String {
+    pub fn event(&self, origin: RecordOrigin<'_>) -> SourceBatch {
         let records: Vec<&str> = self.batch.records().map(|one| one.json.as_str()).collect();
-        let records = records.join(",");
         match &self.window {
-            None => format!(r#"{{"Records":[{records}]}}"#),
+            None => SourceBatch::from_records(&records, "}"),
             Some(window) => {
                 let members = window.event_fields(self.batch.part, origin.source_arn, origin.shard);
-                format!(r#"{{"Records":[{records}],{members}"#)
+                SourceBatch::from_records(&records, &format!(",{members}"))
             }
         }
     }
@@ -685,7 +685,7 @@ mod tests {
         lanes.take(some, at(0));
         assert_eq!(lanes.progress().position, after(1));
         let job = lanes.next(at(0)).unwrap();
-        assert_eq!(job.event(ORIGIN), r#"{"Records":[2]}"#);
+        assert_eq!(job.event(ORIGIN).text(), r#"{"Records":[2]}"#);
         lanes.complete_job(job, DONE, at(0));
         assert_eq!(lanes.progress().position, after(3));
     }
@@ -728,7 +728,8 @@ mod tests {
         let mut seen = Vec::new();
         for _ in 0..4 {
             let job = lanes.next(at(4_000)).unwrap();
-            let event: BTreeMap<String, Value> = serde_json::from_str(&job.event(ORIGIN)).unwrap();
+            let event: BTreeMap<String, Value> =
+                serde_json::from_str(&job.event(ORIGIN).text()).unwrap();
             let count = event["Records"].as_array().unwrap().len() as u64;
             let state = event["state"]["n"].as_u64().unwrap_or_default() + count;
             seen.push((count, state, event["isFinalInvokeForWindow"] == true));
@@ -776,7 +777,7 @@ mod tests {
         let state = Some(format!("{:?}", "x".repeat(STATE_MAX_BYTES)));
         lanes.complete_job(job, BatchOutcome::Done { state }, at(0));
         lanes.take(records([2]), at(0));
-        let early = lanes.next(at(0)).unwrap().event(ORIGIN);
+        let early = lanes.next(at(0)).unwrap().event(ORIGIN).text();
         assert!(early.contains(r#""isFinalInvokeForWindow":false,"isWindowTerminatedEarly":true"#));
     }
 

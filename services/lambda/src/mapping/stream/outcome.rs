@@ -1,13 +1,11 @@
 //! A function's response to a batch of records.
 
-use std::collections::BTreeSet;
-
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::StreamRules;
 use super::lanes::Batch;
-use crate::mapping::queue::failed;
+use crate::mapping::delivery::RecordOutcomes;
 
 /// The result of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,20 +46,22 @@ impl BatchOutcome {
     /// "If your response returns multiple `batchItemFailures`, Lambda uses the lowest sequence
     /// number as the checkpoint. Lambda then retries all records starting from that checkpoint."
     pub fn from_response(response: &[u8], batch: &Batch, rules: &StreamRules) -> Self {
-        let reply: Result<WindowResponse<'_>, _> = hearth_core::json::from_slice(response);
+        // The state stays raw, so its number of values needs no limit.
+        let reply: Result<WindowResponse<'_>, _> = serde_json::from_slice(response);
         let state = reply.ok().map(|reply| reply.state.get().to_owned());
         // "If the response doesn't contain a state property, Lambda considers this a failed
         // invocation."
         if state.is_none() && rules.tumbling_ms.is_some() && batch.needs_state() {
             return Self::FAILED;
         }
-        if !rules.reports_failures {
-            return Self::Done { state };
-        }
-        let sequences = || batch.records().map(|record| record.sequence.as_str());
-        let ids: BTreeSet<&str> = sequences().collect();
-        let failed = failed(response, &ids);
-        let first = sequences().position(|sequence| failed.contains(sequence));
+        let ids: Vec<&str> = batch.records().map(|one| one.sequence.as_str()).collect();
+        let outcomes = RecordOutcomes::from_response(response, &ids, rules.reports_failures);
+        Self::from_outcomes(&outcomes, batch, state)
+    }
+
+    /// Determines the outcome of a batch, which is retried from its first unprocessed record.
+    pub fn from_outcomes(outcomes: &RecordOutcomes, batch: &Batch, state: Option<String>) -> Self {
+        let first = outcomes.retried(batch.records().count()).next();
         match first {
             Some(done) => Self::Failed { done, state },
             None => Self::Done { state },

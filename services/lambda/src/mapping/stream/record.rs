@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::mapping::Filters;
+use crate::mapping::delivery::RawObject;
 
 /// A stream record, prepared for delivery to a function.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,7 +43,6 @@ pub struct RecordOrigin<'a> {
 #[serde(rename_all = "PascalCase")]
 pub struct KinesisRecord {
     sequence_number: String,
-    #[serde(default)]
     approximate_arrival_timestamp: f64,
     /// The data in base64.
     #[serde(default)]
@@ -51,10 +51,42 @@ pub struct KinesisRecord {
     partition_key: String,
 }
 
-/// A record as DynamoDB Streams returns it. Its fields are those of the event.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(transparent)]
-pub struct DynamoDbRecord(Map<String, Value>);
+/// A record as DynamoDB Streams returns it. Its fields are those of the event. Its images stay
+/// raw, because a parsed page of them can take a hundred times its size.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(try_from = "RawObject")]
+pub struct DynamoDbRecord {
+    members: RawObject,
+    change: ChangeHeader,
+}
+
+/// The members of a DynamoDB change that determine its position, its age and its lane.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ChangeHeader {
+    sequence_number: String,
+    approximate_creation_date_time: f64,
+    #[serde(default)]
+    keys: Value,
+}
+
+impl TryFrom<RawObject> for DynamoDbRecord {
+    type Error = serde_json::Error;
+
+    fn try_from(mut members: RawObject) -> Result<Self, Self::Error> {
+        let change = serde_json::from_str(members.get("dynamodb").unwrap_or("null"))?;
+        // Lambda's events have `principalId` and `type` for the API's `PrincipalId` and `Type`.
+        let identity: Value = serde_json::from_str(members.get("userIdentity").unwrap_or("null"))?;
+        if let Value::Object(identity) = identity {
+            let renamed = identity.into_iter();
+            let renamed: Map<String, Value> = renamed
+                .map(|(name, value)| (lower_first(&name), value))
+                .collect();
+            members.insert("userIdentity", &Value::Object(renamed));
+        }
+        Ok(Self { members, change })
+    }
+}
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -114,16 +146,12 @@ impl KinesisRecord {
             data: &self.data,
             approximate_arrival_timestamp: self.approximate_arrival_timestamp,
         };
-        let passes = filters.is_empty() || {
-            let mut seen = serde_json::to_value(&part).unwrap_or_default();
-            let data = STANDARD.decode(&self.data).unwrap_or_default();
-            let data = hearth_core::json::from_slice::<Value>(&data);
-            let is_text = data.is_err();
-            if let Ok(data) = data {
-                seen["data"] = data;
-            }
-            filters.accept(&seen, is_text.then_some("data"))
-        };
+        // Data that cannot be decoded passes, so that it is not lost.
+        let passes = filters.is_empty()
+            || match STANDARD.decode(&self.data) {
+                Ok(data) => filters.accept_payload(&part, "data", &data),
+                Err(_) => true,
+            };
         let entry = KinesisEntry {
             kinesis: part,
             event_source: "aws:kinesis",
@@ -146,29 +174,21 @@ impl KinesisRecord {
 impl DynamoDbRecord {
     /// Converts the DynamoDB Streams record to the form that a function receives.
     pub fn record(mut self, origin: RecordOrigin<'_>, filters: &Filters) -> Record {
-        let part = self.0.get("dynamodb").unwrap_or(&Value::Null);
-        let (sequence, keys) = (part["SequenceNumber"].as_str(), text(&part["Keys"]));
-        let at = part["ApproximateCreationDateTime"].as_f64();
-        let mut record = Record {
-            sequence: sequence.unwrap_or_default().to_owned(),
-            at: time(at.unwrap_or_default()),
-            key: hash(&keys),
-            json: String::new(),
-        };
-        // Rename the fields `PrincipalId` and `Type` of the DynamoDB Streams API to `principalId`
-        // and `type`, as in Lambda's events.
-        if let Some(Value::Object(identity)) = self.0.get_mut("userIdentity") {
-            let renamed = std::mem::take(identity).into_iter();
-            let renamed = renamed.map(|(name, value)| (lower_first(&name), value));
-            *identity = renamed.collect();
+        self.members
+            .insert("eventSourceARN", &Value::from(origin.source_arn));
+        let json = self.members.to_string();
+        // DynamoDB's item size limits the parsed record. One that cannot be parsed passes.
+        let passes = filters.is_empty()
+            || match serde_json::from_str::<Value>(&json) {
+                Ok(entry) => filters.accept(&entry, None),
+                Err(_) => true,
+            };
+        Record {
+            at: time(self.change.approximate_creation_date_time),
+            key: hash(&text(&self.change.keys)),
+            sequence: self.change.sequence_number,
+            json: if passes { json } else { String::new() },
         }
-        let source = Value::String(origin.source_arn.to_owned());
-        self.0.insert("eventSourceARN".to_owned(), source);
-        let entry = Value::Object(self.0);
-        if filters.accept(&entry, None) {
-            record.json = text(&entry);
-        }
-        record
     }
 }
 
@@ -273,5 +293,7 @@ mod tests {
         assert_eq!((other.json.as_str(), other.key), ("", record.key));
         let same = r#"{"dynamodb":{"NewImage":{"n":{"N":["1"]}}}}"#;
         assert_eq!(read(Some(same)), record);
+        let incomplete = json!({"dynamodb": {"SequenceNumber": "111"}});
+        assert!(serde_json::from_value::<DynamoDbRecord>(incomplete).is_err());
     }
 }

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::lanes::Batch;
 use super::record::{Record, text};
+use crate::mapping::delivery::SourceBatch;
 use crate::mapping::{Filters, Mapping, header};
 
 /// The topic of a mapping.
@@ -70,24 +71,22 @@ impl KafkaTopic {
         format!("{}-{partition}", self.name)
     }
 
-    /// Returns the event for a batch of a partition, JSON.
-    pub fn event(&self, shard: &str, batch: &Batch) -> String {
+    /// Returns the event for a batch of a partition.
+    pub fn event(&self, shard: &str, batch: &Batch) -> SourceBatch {
         let records: Vec<&str> = batch.records().map(|one| one.json.as_str()).collect();
-        self.event_of(shard, &records.join(","))
+        self.event_of(shard, &records)
     }
 
-    /// Builds the event for records that are already serialized as the items of a JSON array,
-    /// without the brackets.
-    fn event_of(&self, shard: &str, records: &str) -> String {
-        let source = match &self.arn {
-            Some(arn) => format!(
-                r#""eventSource":"aws:kafka","eventSourceArn":{}"#,
-                text(arn)
-            ),
-            None => r#""eventSource":"SelfManagedKafka""#.to_owned(),
+    fn event_of(&self, shard: &str, records: &[&str]) -> SourceBatch {
+        let mut shared = match &self.arn {
+            Some(arn) => vec![
+                ("eventSource", "aws:kafka".to_owned()),
+                ("eventSourceArn", arn.clone()),
+            ],
+            None => vec![("eventSource", "SelfManagedKafka".to_owned())],
         };
-        let (servers, shard) = (text(&self.servers.join(",")), text(&shard));
-        format!(r#"{{{source},"bootstrapServers":{servers},"records":{{{shard}:[{records}]}}}}"#)
+        shared.push(("bootstrapServers", self.servers.join(",")));
+        SourceBatch::from_broker(shared, "records", shard, records)
     }
 
     /// Returns the part of a failure document that describes the batch. Source:
@@ -131,16 +130,8 @@ impl KafkaTopic {
                 .map(|(name, value)| json!({ name: header(value) }))
                 .collect(),
         };
-        let passes = filters.is_empty() || {
-            let mut seen = serde_json::to_value(&entry).unwrap_or_default();
-            let value = record.value.as_deref().unwrap_or_default();
-            let value = hearth_core::json::from_slice::<Value>(value);
-            let is_text = value.is_err();
-            if let Ok(value) = value {
-                seen["value"] = value;
-            }
-            filters.accept(&seen, is_text.then_some("value"))
-        };
+        let value = record.value.as_deref().unwrap_or_default();
+        let passes = filters.accept_payload(&entry, "value", value);
         Record {
             sequence: record.offset.to_string(),
             at: UnixMs(u64::try_from(record.unix_ms).unwrap_or_default()),
@@ -213,7 +204,9 @@ mod tests {
             let seen = (record.sequence.as_str(), record.at.0);
             assert_eq!(seen, ("15", 1_545_084_650_987));
             let shard = topic.shard(1);
-            let event: Value = serde_json::from_str(&topic.event_of(&shard, &record.json)).unwrap();
+            let event: Value =
+                serde_json::from_str(&topic.event_of(&shard, &[record.json.as_str()]).text())
+                    .unwrap();
             let mut expected = origin;
             expected["bootstrapServers"] = json!("a:9092,b:9092");
             expected["records"] = json!({"orders-1": [&entry]});

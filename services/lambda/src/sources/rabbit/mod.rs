@@ -11,12 +11,10 @@
 
 mod connection;
 
-use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use hearth_core::ids::AccountId;
 use tokio::time::{Sleep, sleep};
 use tokio_util::sync::CancellationToken;
@@ -32,7 +30,6 @@ use super::positions::PositionStore;
 use super::receiver::{EventReceiver, OutgoingEvent, ResolvedReceiver};
 use crate::events::EventRunner;
 use crate::events::retry::AttemptOutcome;
-use crate::mapping::queue::failed;
 use crate::mapping::rabbit::{FailureBackoff, RabbitRules};
 use crate::mapping::stream::ShardProgress;
 
@@ -189,8 +186,8 @@ impl Reader {
         info!(queue, %function, node, "this gateway reads a queue of RabbitMQ");
         let (mut pause, mut output) = (PAUSE_MIN, None);
         while let Err(error) = self.read(&stop, &mut pause, &mut output).await {
-            self.events.metrics.source_failures.inc();
-            warn!(queue, %function, %error, "a queue of RabbitMQ cannot be read");
+            let what = "a queue of RabbitMQ cannot be read";
+            self.receiver.monitor.failure(&self.events, what, &error);
             self.show(&mut output, None, Some(error.to_string())).await;
             stop.run_until_cancelled(sleep(pause)).await;
             pause = (pause * 2).min(PAUSE_MAX);
@@ -289,35 +286,29 @@ impl Reader {
     /// Runs the function with a batch until it accepts the batch. Returns whether it succeeded, or
     /// `None` after `stop`.
     async fn invoke(&self, batch: &Batch, stop: &CancellationToken) -> Option<bool> {
-        let event = Bytes::from(self.rules.event(&batch.records));
+        let event = self.rules.event(&batch.records);
         let mut pause = RETRY_MIN;
         loop {
             if let Ok(found) = self.receiver.find(&self.events).await {
                 let sent = OutgoingEvent {
                     request_id: self.events.functions.node_env.random.uuid(),
                     trace_id: self.events.functions.new_trace_id(),
-                    event: event.clone(),
+                    batch: event.clone(),
                     origin: self.receiver.origin(None),
                 };
                 match self.receiver.run(&self.events, sent, &found).await {
-                    (AttemptOutcome::Succeeded, Some(outcome)) => {
-                        return Some(is_done(&found, &outcome.payload));
+                    (_, Some(response)) => {
+                        // RabbitMQ's messages have no ids, so a function cannot report failed ones.
+                        let ids = vec![""; batch.records.len()];
+                        let outcomes = response.outcomes(&ids, false);
+                        return Some(outcomes.retried(ids.len()).count() == 0);
                     }
-                    (_, Some(_)) | (AttemptOutcome::RecursiveLoop, None) => return Some(false),
+                    (AttemptOutcome::RecursiveLoop, None) => return Some(false),
                     (_, None) => {}
                 }
             }
             stop.run_until_cancelled(sleep(pause)).await?;
             pause = (pause * 2).min(RETRY_MAX);
         }
-    }
-}
-
-/// Whether the receiver has processed a whole batch. A pipe's response can name events that must be
-/// redelivered. A function cannot report such partial failures for broker messages.
-fn is_done(found: &ResolvedReceiver, response: &[u8]) -> bool {
-    match found {
-        ResolvedReceiver::Function(_) => true,
-        ResolvedReceiver::Pipe(_) => failed(response, &BTreeSet::from([""])).is_empty(),
     }
 }

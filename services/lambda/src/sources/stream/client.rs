@@ -100,7 +100,7 @@ struct ShardIteratorResponse {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase", bound = "T: DeserializeOwned")]
 struct RecordsResponse<T> {
-    #[serde(default = "Vec::new")]
+    /// Required, because any other document would look like the end of the shard.
     records: Vec<T>,
     next_shard_iterator: Option<String>,
 }

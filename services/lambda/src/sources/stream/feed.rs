@@ -104,8 +104,8 @@ impl ShardFeed {
             if error.is_resource_not_found() {
                 return (self, FeedPage::Missing);
             }
-            stream.events.metrics.source_failures.inc();
-            warn!(stream = stream.arn, shard = %self.shard, %error, "a shard cannot be read");
+            let (monitor, cause) = (&stream.receiver.monitor, format!("{}: {error}", self.shard));
+            monitor.failure(&stream.events, "a shard cannot be read", &cause);
             if stream.topic.is_some() {
                 // Show the error in the mapping's status, because a Kafka user may be allowed to
                 // list the topic's partitions but not to read them.

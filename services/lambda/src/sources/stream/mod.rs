@@ -22,7 +22,7 @@ use hearth_core::error::Error;
 use hearth_core::ids::{AccountId, UnixMs};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use tracing::info;
 
 use self::kafka::Topic;
 use self::server::ReadError;
@@ -139,8 +139,11 @@ impl Stream {
                     }
                 }
                 Err(error) => {
-                    stream.events.metrics.source_failures.inc();
-                    warn!(stream = stream.arn, %function, %error, "the shards of a stream cannot be read");
+                    let what = "the shards of a stream cannot be read";
+                    stream
+                        .receiver
+                        .monitor
+                        .failure(&stream.events, what, &error);
                     if let ShardListError::Server(error) = error {
                         let problem = ShardProgress::result(None, Some(error.to_string()));
                         stream.positions().store_result(&mut output, problem).await;
@@ -197,7 +200,8 @@ impl Stream {
                 None => match self.first(&shard.id, found.role()).await {
                     Ok(position) => self.initial_progress(&shard.id, position).await?,
                     Err(error) => {
-                        warn!(stream = self.arn, shard = shard.id, %error, "the first position in a shard is not known");
+                        let what = "the first position in a shard is not known";
+                        self.receiver.monitor.failure(&self.events, what, &error);
                         continue;
                     }
                 },

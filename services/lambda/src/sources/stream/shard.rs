@@ -205,7 +205,13 @@ impl ShardReader {
                 debug!(stream, %shard, "another gateway reads a shard");
                 self.is_lost = true;
             }
-            Err(error) => warn!(stream, %shard, %error, "the position in a shard cannot be stored"),
+            Err(error) => {
+                let what = "the position in a shard cannot be stored";
+                self.stream
+                    .receiver
+                    .monitor
+                    .warn(&self.stream.events, what, &error);
+            }
         }
     }
 

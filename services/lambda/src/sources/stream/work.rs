@@ -7,16 +7,17 @@ use hearth_core::Arn;
 use hearth_core::ids::UnixMs;
 use hearth_core::limits::SYNC_REQUEST_MAX_BYTES;
 use hearth_kit::TargetMessage;
-use tracing::{info, warn};
+use tracing::info;
 
 use super::Stream;
 use super::server::ReadError;
 use crate::events::document::sanitize_for_message;
 use crate::events::retry::AttemptOutcome;
+use crate::mapping::delivery::SourceBatch;
 use crate::mapping::stream::{
     BatchAction, BatchJob, BatchOutcome, DiscardReason, DiscardedBatch, LastResponse, object_key,
 };
-use crate::sources::receiver::{OutgoingEvent, ResolvedReceiver};
+use crate::sources::receiver::{OutgoingEvent, ReceiverResponse, ResolvedReceiver};
 
 impl Stream {
     /// Executes a batch's job.
@@ -44,9 +45,11 @@ impl Stream {
         job: &mut BatchJob,
         found: &ResolvedReceiver,
     ) -> BatchOutcome {
-        let event = self.event(shard, job, found.role());
-        if event.len() > SYNC_REQUEST_MAX_BYTES {
+        let batch = self.event(shard, job, found.role());
+        if batch.event.len() > SYNC_REQUEST_MAX_BYTES {
             if self.topic.is_none() {
+                let what = "a record is too large for the event of a function";
+                self.receiver.monitor.warn(&self.events, what, &shard);
                 return BatchOutcome::FAILED;
             }
             let condition = DiscardReason::MaximumPayloadSizeExceeded;
@@ -57,18 +60,20 @@ impl Stream {
         let sent = OutgoingEvent {
             request_id: request_id.clone(),
             trace_id: self.events.functions.new_trace_id(),
-            event: event.into(),
+            batch,
             origin: self
                 .receiver
                 .origin(job.batch.records().map(|record| record.at).min()),
         };
         self.record_iterator_age(job, found);
-        let (end, outcome) = self.receiver.run(&self.events, sent, found).await;
-        let Some(outcome) = outcome else {
-            return match end {
-                AttemptOutcome::RecursiveLoop => BatchOutcome::FAILED,
-                _ => BatchOutcome::Rejected,
-            };
+        let (end, response) = self.receiver.run(&self.events, sent, found).await;
+        let outcome = match response {
+            Some(ReceiverResponse::Function(outcome)) => outcome,
+            Some(ReceiverResponse::Pipe(outcomes)) => {
+                return BatchOutcome::from_outcomes(&outcomes, &job.batch, None);
+            }
+            None if end == AttemptOutcome::RecursiveLoop => return BatchOutcome::FAILED,
+            None => return BatchOutcome::Rejected,
         };
         let error = outcome.function_error;
         job.batch.last = Some(LastResponse {
@@ -99,7 +104,7 @@ impl Stream {
         }
     }
 
-    fn event(&self, shard: &str, job: &BatchJob, role: &str) -> String {
+    fn event(&self, shard: &str, job: &BatchJob, role: &str) -> SourceBatch {
         match &self.topic {
             Some(topic) => topic.rules.event(shard, &job.batch),
             None => job.event(self.origin(shard, role)),
@@ -115,16 +120,29 @@ impl Stream {
         condition: DiscardReason,
         found: &ResolvedReceiver,
     ) {
-        let (stream, function) = (&self.arn, &self.receiver.key.function);
+        let (events, monitor) = (&self.events, &self.receiver.monitor);
         let records = job.batch.records().count();
-        info!(stream, shard, %function, ?condition, records, "records of a stream are given up");
-        let Some(arn) = &self.rules.on_failure else {
-            return;
-        };
-        if let Err(error) = self.report(shard, job, condition, arn, found).await {
-            self.events.metrics.destination_failures.inc();
-            warn!(%error, arn, stream, shard, %function, "the destination of a stream's failures could not be notified");
+        if let Some(arn) = &self.rules.on_failure {
+            match self.report(shard, job, condition, arn, found).await {
+                Ok(()) => {
+                    info!(
+                        stream = self.arn,
+                        shard,
+                        ?condition,
+                        records,
+                        arn,
+                        "records of a stream are given up"
+                    );
+                    return;
+                }
+                Err(error) => {
+                    events.metrics.destination_failures.inc();
+                    let what = "the destination of a stream's failures could not be notified";
+                    monitor.warn(events, what, &error);
+                }
+            }
         }
+        monitor.dropped(events, shard, &job.batch, condition);
     }
 
     async fn report(
@@ -153,7 +171,7 @@ impl Stream {
         // Each record gets its own message, because a Kafka topic accepts only small messages.
         if let (Some(topic), Some(name)) = (&self.topic, arn.strip_prefix("kafka://")) {
             let documents = job.batch.split_into_single_records().map(|one| {
-                let event = topic.rules.event(shard, &one);
+                let event = topic.rules.event(shard, &one).text();
                 let failure = DiscardedBatch {
                     batch: &one,
                     ..failure
@@ -166,7 +184,7 @@ impl Stream {
         let services = &self.events.services;
         let sent = match Arn::parts(arn).service {
             "s3" => {
-                let event = self.event(shard, job, role);
+                let event = self.event(shard, job, role).text();
                 let text = failure.document(Some(&event));
                 let key = object_key(&self.mapping.id, shard, at, &random);
                 services.put_object(&sender, arn, &key, text.into()).await
