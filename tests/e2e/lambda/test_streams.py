@@ -102,6 +102,41 @@ def test_records_that_are_reported_come_again_with_those_behind(cluster, client,
     )
 
 
+def test_each_record_is_counted_in_the_metrics_of_its_mapping(cluster, client, services, name):
+    create(client, name, {"app.py": APP})
+    table, letters, queue = Table(cluster, name), Queue(services, name), Queue(services, f"{name}-source")
+    table.put("a", "poison", "left-out")
+    queue.sqs.send_message(QueueUrl=queue.url, MessageBody="a")
+    pattern = json.dumps({"dynamodb": {"Keys": {"id": {"S": [{"anything-but": "left-out"}]}}}})
+    counted = {"MetricsConfig": {"Metrics": ["EventCount"]}}
+    members = {"MaximumRetryAttempts": 0, "FilterCriteria": {"Filters": [{"Pattern": pattern}]}, **counted}
+    dropping = read(client, name, table.arn, **members)
+    create(client, f"{name}-2", {"app.py": APP})
+    destination = {"OnFailure": {"Destination": letters.arn}}
+    reporting = read(client, f"{name}-2", table.arn, DestinationConfig=destination, **members)
+    create(client, f"{name}-3", {"app.py": "def handler(event, context): pass"})
+    deleting = client.create_event_source_mapping(FunctionName=f"{name}-3", EventSourceArn=queue.arn, **counted)["UUID"]
+    expected = {
+        (dropping, "PolledEventCount"): 3,
+        (dropping, "FilteredOutEventCount"): 1,
+        (dropping, "InvokedEventCount"): 2,
+        (dropping, "FailedInvokeEventCount"): 2,
+        (dropping, "DroppedEventCount"): 2,
+        (reporting, "OnFailureDestinationDeliveredEventCount"): 2,
+        (reporting, "DroppedEventCount"): 0,
+        (deleting, "PolledEventCount"): 1,
+        (deleting, "DeletedEventCount"): 1,
+    }
+
+    def values():
+        return {
+            (uuid, metric): cloudwatch_maximum(cluster, "AWS/Lambda", metric, EventSourceMappingUUID=uuid)
+            for uuid, metric in expected
+        }
+
+    until(lambda: values() == expected, "the metrics of the mappings", every=0.5)
+
+
 def test_the_iterator_age_is_the_time_that_a_record_waited(cluster, client, name):
     table, before = Table(cluster, name), time.time()
     table.put("a")

@@ -4,11 +4,12 @@
 //! `hearth_core::source_assignment` chooses the gateway that reads a
 //! mapping. `queue` has the rules for the messages of a queue, `stream` those for the records of
 //! streams and topics, `rabbit` those for the messages of RabbitMQ. `delivery` has the batches and
-//! outcomes that readers exchange with functions and pipes.
+//! outcomes that readers exchange with functions and pipes. `metrics` has CloudWatch's metrics.
 
 pub mod delivery;
 mod filter;
 mod kind;
+pub mod metrics;
 mod pipe;
 pub mod queue;
 pub mod rabbit;

@@ -5,10 +5,12 @@ use std::fmt::Display;
 use std::sync::{Mutex, PoisonError};
 
 use hearth_core::ids::{AccountId, MonotonicMs};
+use hearth_kit::MetricScope;
 use tracing::warn;
 
 use super::EventSource;
 use crate::events::EventRunner;
+use crate::mapping::metrics::{Activity, MappingMetrics};
 use crate::mapping::stream::{Batch, DiscardReason};
 
 /// The minimum interval between two log lines of a reader with the same message.
@@ -22,6 +24,10 @@ pub(super) struct SourceMonitor {
     receiver: String,
     /// The ARN of the source. A self-managed Kafka cluster has the mapping's id instead.
     source: String,
+    /// The id of the mapping.
+    id: String,
+    /// `None` for a pipe, which has no metrics in Lambda's namespace.
+    metrics: Option<Mutex<MappingMetrics>>,
     /// The time at which each message was last logged.
     logged: Mutex<BTreeMap<&'static str, MonotonicMs>>,
 }
@@ -33,7 +39,44 @@ impl SourceMonitor {
             account,
             receiver: pipe.map_or_else(|| mapping.function.to_string(), |pipe| pipe.arn.clone()),
             source: mapping.source_arn.as_ref().unwrap_or(&mapping.id).clone(),
+            id: mapping.id.clone(),
+            metrics: pipe
+                .is_none()
+                .then(|| Mutex::new(MappingMetrics::new(mapping))),
             logged: Mutex::default(),
+        }
+    }
+
+    /// Adds an activity to the mapping's CloudWatch metrics.
+    pub(super) fn count(&self, events: &EventRunner, activity: Activity<'_>) {
+        let Some(metrics) = &self.metrics else {
+            return;
+        };
+        let values = metrics
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .observe(activity);
+        let of_function: [&[(&str, &str)]; 2] = [&[], &[("FunctionName", self.receiver.as_str())]];
+        let of_mapping: [&[(&str, &str)]; 1] = [&[("EventSourceMappingUUID", self.id.as_str())]];
+        let (counters, now_ms) = (
+            &events.functions.metrics.counters,
+            events.functions.unix_ms(),
+        );
+        for one in values {
+            let scope = MetricScope {
+                namespace: "AWS/Lambda",
+                dimensions: if one.is_of_function() {
+                    &of_function[..]
+                } else {
+                    &of_mapping[..]
+                },
+            };
+            counters.count(
+                &self.account,
+                now_ms,
+                scope,
+                &[(one.name, one.unit(), one.value)],
+            );
         }
     }
 
@@ -53,6 +96,7 @@ impl SourceMonitor {
     /// Counts and logs a failed request to the source.
     pub(super) fn failure(&self, events: &EventRunner, what: &'static str, cause: &dyn Display) {
         events.metrics.source_failures.inc();
+        self.count(events, Activity::PollFailed);
         self.warn(events, what, cause);
     }
 
@@ -65,6 +109,7 @@ impl SourceMonitor {
         reason: DiscardReason,
     ) {
         let records = batch.records().count();
+        self.count(events, Activity::Dropped(records));
         let counters = &events.metrics.source_dropped;
         counters
             .get_or_create(&reason.labels())

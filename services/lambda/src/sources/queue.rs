@@ -37,6 +37,7 @@ use crate::events::EventRunner;
 use crate::events::retry::AttemptOutcome;
 use crate::events::run_slots::{RunSlot, RunSlots};
 use crate::mapping::delivery::{RecordOutcomes, SourceBatch};
+use crate::mapping::metrics::Activity;
 use crate::mapping::queue::{Batch, QueueRules, events};
 
 /// The duration of a long poll of the queue. It is short because a reader that must stop still
@@ -135,6 +136,10 @@ impl Reader {
             polling: Arc::default(),
             polls: Mutex::default(),
         }
+    }
+
+    fn count(&self, activity: Activity<'_>) {
+        self.receiver.monitor.count(&self.events, activity);
     }
 
     fn polls(&self) -> MutexGuard<'_, PollState> {
@@ -279,7 +284,13 @@ impl Reader {
             if is_first {
                 since = self.events.functions.now();
             }
+            let before = batch.bytes;
             let dropped = batch.add(received, &self.rules.filters, &self.arn);
+            self.count(Activity::Polled {
+                records: last.0,
+                filtered: dropped.len(),
+                bytes: batch.bytes - before,
+            });
             let dropped: Vec<&QueueMessage> = dropped.iter().collect();
             self.delete(&found, &dropped).await;
             let count = batch.messages.len();
@@ -393,6 +404,8 @@ impl Reader {
             let outcomes = response.map_or_else(RecordOutcomes::default, |response| {
                 response.outcomes(&ids, self.rules.reports_failures)
             });
+            let failed = outcomes.retried(ids.len()).count();
+            self.count(Activity::Completed { failed });
             match end {
                 AttemptOutcome::Succeeded => {
                     return (end, self.settle(found, messages, &outcomes).await);
@@ -451,13 +464,15 @@ impl Reader {
         let done = messages.iter().enumerate();
         let done = done.filter(|(index, _)| outcomes.is_processed(*index));
         let done: Vec<&QueueMessage> = done.map(|(_, message)| message).collect();
-        self.delete(found, &done).await;
+        let deleted = self.delete(found, &done).await;
+        self.count(Activity::Deleted(deleted));
         done.len() == messages.len()
     }
 
-    async fn delete(&self, found: &ResolvedReceiver, messages: &[&QueueMessage]) {
+    /// Deletes messages, and returns their number. It is zero if any deletion failed.
+    async fn delete(&self, found: &ResolvedReceiver, messages: &[&QueueMessage]) -> usize {
         if messages.is_empty() {
-            return;
+            return 0;
         }
         let handles: Vec<&str> = messages.iter().map(|m| m.receipt_handle.as_str()).collect();
         let role = found.role();
@@ -469,7 +484,9 @@ impl Reader {
         if let Err(error) = deleted.await {
             let what = "handled messages cannot be deleted from the queue and are delivered again";
             self.receiver.monitor.failure(&self.events, what, &error);
+            return 0;
         }
+        messages.len()
     }
 }
 

@@ -17,6 +17,7 @@ use crate::events::retry::AttemptOutcome;
 use crate::events::run::{self, RunParams};
 use crate::mapping::Pipe;
 use crate::mapping::delivery::{RecordOutcomes, SourceBatch};
+use crate::mapping::metrics::Activity;
 use crate::sources::support::{PipeBatch, PipeBatchOutcome};
 
 /// The service that the role of a pipe must trust.
@@ -159,6 +160,8 @@ impl EventReceiver {
     ) -> (AttemptOutcome, Option<ReceiverResponse>) {
         let pipe = match found {
             ResolvedReceiver::Function(found) => {
+                self.monitor
+                    .count(events, Activity::Invoked(sent.batch.records.len()));
                 let run = RunParams {
                     request_id: sent.request_id,
                     qualifier: self.function.qualifier.clone(),

@@ -234,7 +234,7 @@ impl ShardLanes {
     pub fn take(&mut self, records: Vec<Record>, now: ClockReading) {
         for record in records {
             let number = self.first + self.open.len() as u64;
-            let is_dropped = record.json.is_empty() || self.is_before(&record);
+            let is_dropped = record.json.is_empty() || self.rules.is_before_start(&record);
             self.open.push_back((record.sequence.clone(), is_dropped));
             if !is_dropped {
                 self.bytes += record.json.len();
@@ -248,13 +248,6 @@ impl ShardLanes {
             }
         }
         self.advance();
-    }
-
-    /// Whether a record is older than the mapping's starting time. One second of tolerance is
-    /// allowed, because DynamoDB reports record times only in whole seconds.
-    fn is_before(&self, record: &Record) -> bool {
-        let since = self.rules.since;
-        since.is_some_and(|since| record.at.0.saturating_add(1_000) <= since.0)
     }
 
     /// Marks the shard as closed: no more records will be added.

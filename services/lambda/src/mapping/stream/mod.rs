@@ -105,6 +105,13 @@ impl StreamRules {
             on_failure,
         }
     }
+
+    /// Whether a record is older than the mapping's starting time. One second of tolerance is
+    /// allowed, because DynamoDB reports record times only in whole seconds.
+    pub fn is_before_start(&self, record: &Record) -> bool {
+        self.since
+            .is_some_and(|since| record.at.0.saturating_add(1_000) <= since.0)
+    }
 }
 
 /// Returns the ARN of the stream that a mapping reads. The mapping's ARN may be that of a stream

@@ -9,6 +9,7 @@ use tracing::{debug, warn};
 
 use super::server::ReadError;
 use super::{PAUSE_MAX, PAUSE_MIN, Stream};
+use crate::mapping::metrics::Activity;
 use crate::mapping::stream::{ReadPacer, Record, ShardPosition, ShardProgress};
 use crate::sources::memory::MemoryReservation;
 use crate::sources::stream::client::RECORDS_WAIT;
@@ -147,6 +148,16 @@ impl ShardFeed {
             .metrics
             .source_messages
             .inc_by(records.len() as u64);
+        let polled = || {
+            records
+                .iter()
+                .filter(|one| !stream.rules.is_before_start(one))
+        };
+        stream.count(Activity::Polled {
+            records: polled().count(),
+            filtered: polled().filter(|one| one.json.is_empty()).count(),
+            bytes: polled().map(|one| one.json.len()).sum(),
+        });
         let is_last = next.is_none();
         self.iterator = next;
         Ok((records, is_last))

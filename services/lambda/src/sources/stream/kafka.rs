@@ -4,6 +4,7 @@
 //! gateway, and Hearth's replicated store holds the position in each partition.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -193,16 +194,18 @@ impl Topic {
         self.disconnect_on_error(page).await
     }
 
-    /// Returns the records from an offset on, and the next offset.
+    /// Returns the records from an offset on, and the next offset. The range has the offsets from
+    /// the requested one to the end of the partition.
     pub(super) async fn records(
         &self,
         secrets: SecretReader<'_>,
         shard: &str,
         filters: &Filters,
         offset: &str,
-    ) -> Result<RecordPage, TopicError> {
+    ) -> Result<(RecordPage, Range<i64>), TopicError> {
         let mut next: i64 = offset.parse().unwrap_or_default();
         let (mut page, end) = self.fetch(secrets, shard, next).await?;
+        let offsets = next..end;
         // An empty page before the end of the partition can be due to a transaction marker, which
         // has an offset but no record, and must be skipped. But the offsets of an open transaction
         // must not be skipped, because its records become readable later. So first get the end of
@@ -227,7 +230,7 @@ impl Topic {
             self.rules.record(&record, filters)
         });
         let records: Vec<_> = records.collect();
-        Ok((records, Some(next.to_string())))
+        Ok(((records, Some(next.to_string())), offsets))
     }
 
     /// Writes failure documents to another topic of the Kafka cluster. If the topic rejects one

@@ -35,6 +35,7 @@ use super::positions::{PositionStore, StoredPosition};
 use super::receiver::EventReceiver;
 use crate::events::EventRunner;
 use crate::mapping::Mapping;
+use crate::mapping::metrics::Activity;
 use crate::mapping::stream::{
     ClockReading, RecordOrigin, SOURCE, Shard, ShardPosition, ShardProgress, StreamRules, next,
 };
@@ -95,6 +96,10 @@ impl Stream {
             mapping: Arc::clone(mapping),
             memory,
         }
+    }
+
+    fn count(&self, activity: Activity<'_>) {
+        self.receiver.monitor.count(&self.events, activity);
     }
 
     fn now(&self) -> ClockReading {

@@ -5,6 +5,7 @@ use hearth_aws_client::ServiceError;
 
 use super::Stream;
 use super::kafka::TopicError;
+use crate::mapping::metrics::Activity;
 use crate::mapping::stream::{Shard, ShardPosition};
 use crate::sources::access::SecretReader;
 use crate::sources::stream::client::{RecordPage, StreamClient};
@@ -85,9 +86,15 @@ impl Stream {
     ) -> Result<RecordPage, ReadError> {
         let filters = &self.rules.filters;
         if let Some(topic) = &self.topic {
-            return Ok(topic
+            let (page, offsets) = topic
                 .records(self.secrets(role), shard, filters, iterator)
-                .await?);
+                .await?;
+            self.count(Activity::Fetched {
+                partition: shard,
+                from: offsets.start,
+                end: offsets.end,
+            });
+            return Ok(page);
         }
         let reader = self.receiver.sender(&self.events, role);
         let origin = self.origin(shard, role);

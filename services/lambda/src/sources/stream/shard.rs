@@ -17,7 +17,8 @@ use tracing::{debug, warn};
 
 use super::Stream;
 use super::feed::{FeedPage, ShardFeed};
-use crate::mapping::stream::{BatchJob, BatchOutcome, ShardLanes, ShardProgress};
+use crate::mapping::metrics::Activity;
+use crate::mapping::stream::{BatchJob, BatchOutcome, ShardLanes, ShardPosition, ShardProgress};
 use crate::sources::memory::MemoryReservation;
 
 /// The minimum interval between two writes of a shard's position, in milliseconds. If this gateway
@@ -200,12 +201,24 @@ impl ShardReader {
         self.stored_at = self.stream.events.functions.now();
         let (stream, shard) = (&self.stream.arn, &self.shard);
         match result {
-            Ok(Ok(revision)) => self.stored = (Some(revision), progress),
+            Ok(Ok(revision)) => {
+                if self.stream.topic.is_some()
+                    && let ShardPosition::After(offset) = &progress.position
+                    && let Ok(offset) = offset.parse::<i64>()
+                {
+                    self.stream.count(Activity::Committed {
+                        partition: &self.shard,
+                        next: offset.saturating_add(1),
+                    });
+                }
+                self.stored = (Some(revision), progress);
+            }
             Ok(Err(_)) => {
                 debug!(stream, %shard, "another gateway reads a shard");
                 self.is_lost = true;
             }
             Err(error) => {
+                self.stream.count(Activity::CommitFailed);
                 let what = "the position in a shard cannot be stored";
                 self.stream
                     .receiver

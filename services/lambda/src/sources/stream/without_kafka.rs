@@ -2,6 +2,7 @@
 //! brokers as unreadable, so no [`Topic`] exists.
 
 use std::convert::Infallible;
+use std::ops::Range;
 
 use hearth_core::ids::UnixMs;
 
@@ -50,7 +51,7 @@ impl Topic {
         _: &str,
         _: &Filters,
         _: &str,
-    ) -> Result<RecordPage, TopicError> {
+    ) -> Result<(RecordPage, Range<i64>), TopicError> {
         match self.never {}
     }
 

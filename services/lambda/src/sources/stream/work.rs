@@ -14,6 +14,7 @@ use super::server::ReadError;
 use crate::events::document::sanitize_for_message;
 use crate::events::retry::AttemptOutcome;
 use crate::mapping::delivery::SourceBatch;
+use crate::mapping::metrics::Activity;
 use crate::mapping::stream::{
     BatchAction, BatchJob, BatchOutcome, DiscardReason, DiscardedBatch, LastResponse, object_key,
 };
@@ -26,11 +27,22 @@ impl Stream {
         shard: Arc<str>,
         mut job: BatchJob,
     ) -> (BatchJob, BatchOutcome) {
+        let records = job.batch.records().count();
         let Ok(found) = self.receiver.find(&self.events).await else {
+            self.count(Activity::Completed { failed: records });
             return (job, BatchOutcome::Rejected);
         };
         let verdict = match job.task {
-            BatchAction::Run => self.invoke(&shard, &mut job, &found).await,
+            BatchAction::Run => {
+                let verdict = self.invoke(&shard, &mut job, &found).await;
+                let failed = match &verdict {
+                    BatchOutcome::Done { .. } => 0,
+                    BatchOutcome::Failed { done, .. } => records.saturating_sub(*done),
+                    BatchOutcome::Rejected => records,
+                };
+                self.count(Activity::Completed { failed });
+                verdict
+            }
             BatchAction::GiveUp(condition) => {
                 self.give_up(&shard, &job, condition, &found).await;
                 BatchOutcome::Done { state: None }
@@ -125,6 +137,7 @@ impl Stream {
         if let Some(arn) = &self.rules.on_failure {
             match self.report(shard, job, condition, arn, found).await {
                 Ok(()) => {
+                    self.count(Activity::DeadLettered(records));
                     info!(
                         stream = self.arn,
                         shard,
@@ -137,6 +150,7 @@ impl Stream {
                 }
                 Err(error) => {
                     events.metrics.destination_failures.inc();
+                    self.count(Activity::DestinationFailed);
                     let what = "the destination of a stream's failures could not be notified";
                     monitor.warn(events, what, &error);
                 }
