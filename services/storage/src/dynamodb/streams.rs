@@ -30,6 +30,9 @@ const RETENTION: Duration = Duration::from_hours(24);
 /// The maximum number of records deleted in one statement. It is limited because writers are
 /// blocked during the deletion.
 const DELETED_MAX: usize = 1_000;
+/// The size of the images, as JSON, after which a page of records ends. Without it, a page of large
+/// items exceeds the response that readers accept.
+const PAGE_MAX_BYTES: i64 = 8 << 20;
 /// The indexes that dynoxide's own queries need. Without them a write takes time proportional to
 /// the stream's length.
 const INDEXES: &str = "
@@ -222,6 +225,22 @@ pub(super) fn records(database: &Database, mut input: GetRecordsRequest) -> Resu
             .records
             .retain(|one| one.dynamodb.sequence_number < next);
     }
+    let mut bytes = 0;
+    let last = output.records.iter().position(|one| {
+        bytes += one.dynamodb.size_bytes;
+        bytes >= PAGE_MAX_BYTES
+    });
+    if let Some(last) = last {
+        output.records.truncate(last + 1);
+        let sequence = output.records[last]
+            .dynamodb
+            .sequence_number
+            .parse::<i128>();
+        let sequence = sequence.map_err(|_| invalid())?;
+        let position = i64::try_from(sequence - OFFSET).map_err(|_| invalid())?;
+        output.next_shard_iterator =
+            Some(encode_shard_iterator(&table, &shard_id(&table), position));
+    }
     let is_open = is_newest && stream.table.stream_enabled;
     let next = output.next_shard_iterator.take();
     let next = next.filter(|_| is_open || !output.records.is_empty());
@@ -322,6 +341,34 @@ mod tests {
 
     fn ids(ids: &[&str]) -> Vec<String> {
         ids.iter().map(|id| (*id).to_owned()).collect()
+    }
+
+    #[test]
+    fn large_records_are_read_in_several_pages() {
+        let database = Database::memory().unwrap();
+        let table = json!({
+            "TableName": "tab", "BillingMode": "PAY_PER_REQUEST",
+            "KeySchema": [{ "AttributeName": "id", "KeyType": "HASH" }],
+            "AttributeDefinitions": [{ "AttributeName": "id", "AttributeType": "S" }],
+        });
+        call(&database, "CreateTable", table).unwrap();
+        let arn = stream(&database, true).unwrap();
+        let all: Vec<String> = (0..25).map(|id| id.to_string()).collect();
+        for id in &all {
+            let item = json!({ "id": { "S": id }, "text": { "S": "x".repeat(400_000) } });
+            call(
+                &database,
+                "PutItem",
+                json!({ "TableName": "tab", "Item": item }),
+            )
+            .unwrap();
+        }
+        let input =
+            json!({ "StreamArn": arn, "ShardId": SHARD, "ShardIteratorType": "TRIM_HORIZON" });
+        let iterator = call(&database, "GetShardIterator", input).unwrap();
+        let page = call(&database, "GetRecords", iterator).unwrap();
+        assert_eq!(page["Records"].as_array().unwrap().len(), 21);
+        assert_eq!(read(&database, &arn).0, all);
     }
 
     #[test]
