@@ -1,10 +1,12 @@
 //! Tests of the operations and of batch processing, on an in-memory platform.
 
+mod conservation;
+
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use hearth_aws_protocol::model::Model;
-use hearth_kit::{Context, InMemoryPlatform, SerializedOutput, Service, run};
+use hearth_kit::{Context, Error, InMemoryPlatform, SerializedOutput, Service, run};
 use hearth_lambda::mapping::{Pipe, queue};
 use http::Response;
 use serde_json::{Value, json};
@@ -19,10 +21,15 @@ const ROLE: &str = "arn:aws:iam::123456789012:role/pipes";
 /// The calls to other services.
 type RecordedCalls = Arc<Mutex<Vec<Value>>>;
 
-/// Creates a fake service that records its inputs. As a function, it returns its events except
-/// those that contain `drop`, and reports those that contain `bad` as failed. As any other service,
-/// it reports the entries that contain `bad` as failed.
-fn fake(name: &str, operation: &'static str, seen: &RecordedCalls) -> Service {
+/// The response of a fake service to an input.
+type Respond = dyn Fn(Value) -> Result<Value, Error> + Send + Sync;
+
+/// Creates a fake service with one operation.
+fn fake_service(
+    name: &str,
+    operation: &'static str,
+    respond: impl Fn(Value) -> Result<Value, Error> + Send + Sync + 'static,
+) -> Service {
     let any = json!({"shape": "Any"});
     let names = [
         "FunctionName",
@@ -30,6 +37,9 @@ fn fake(name: &str, operation: &'static str, seen: &RecordedCalls) -> Service {
         "QueueUrl",
         "Entries",
         "InvocationType",
+        "PublishBatchRequestEntries",
+        "Records",
+        "logEvents",
     ];
     let members = names.map(|name| (name.to_owned(), any.clone()));
     let model = json!({
@@ -40,39 +50,58 @@ fn fake(name: &str, operation: &'static str, seen: &RecordedCalls) -> Service {
             "Input": {"type": "structure", "members": Value::Object(members.into_iter().collect())}},
     });
     let model: &'static Model = Box::leak(Box::new(Model::read(&model.to_string())));
-    let seen: &'static RecordedCalls = Box::leak(Box::new(Arc::clone(seen)));
+    let respond: &'static Respond = Box::leak(Box::new(respond));
     Service::new(model, |_, _, _| Vec::new()).on_each(
         Box::leak(Box::new([operation])),
         move |_, _, members| {
             Box::pin(async move {
-                let mut input = Value::Object(members.named);
-                let response = match input["Payload"].as_str() {
-                    Some(payload) => {
-                        let events: Value = serde_json::from_str(payload).unwrap();
-                        let has = |event: &&Value, text| event.to_string().contains(text);
-                        let events = || events.as_array().unwrap().iter();
-                        let bad = events().filter(|event| has(event, "bad"));
-                        let bad: Value = bad.map(|one| json!({"itemIdentifier": one["eventID"]})).collect();
-                        let rest: Value = events().filter(|event| !has(event, "drop")).cloned().collect();
-                        let is_enrichment = input["FunctionName"].as_str().unwrap().ends_with("enrich");
-                        let response = if is_enrichment { rest } else { json!({"batchItemFailures": bad}) };
-                        input["Payload"] = events().cloned().collect();
-                        json!({"Payload": response.to_string()})
-                    }
-                    None => {
-                        let entries = input["Entries"].as_array().unwrap().iter();
-                        let bad = entries.filter(|one| one.to_string().contains("bad"));
-                        json!({"FailedEntryCount": 0, "Failed": bad.map(|one| json!({"Id": one["Id"]})).collect::<Value>()})
-                    }
-                };
-                seen.lock().unwrap().push(input);
-                Ok(SerializedOutput {
+                let response = respond(Value::Object(members.named));
+                response.map(|response| SerializedOutput {
                     json: response.to_string().into(),
                     payload: None,
                 })
             })
         },
     )
+}
+
+/// Creates a fake service that records its inputs. As a function, it returns its events except
+/// those that contain `drop`, and reports those that contain `bad` as failed. As any other service,
+/// it reports the entries that contain `bad` as failed.
+fn fake(name: &str, operation: &'static str, seen: &RecordedCalls) -> Service {
+    let seen = Arc::clone(seen);
+    fake_service(name, operation, move |mut input| {
+        let response = match input["Payload"].as_str() {
+            Some(payload) => {
+                let events: Value = serde_json::from_str(payload).unwrap();
+                let has = |event: &&Value, text| event.to_string().contains(text);
+                let events = || events.as_array().unwrap().iter();
+                let bad = events().filter(|event| has(event, "bad"));
+                let bad: Value = bad
+                    .map(|one| json!({"itemIdentifier": one["eventID"]}))
+                    .collect();
+                let rest: Value = events()
+                    .filter(|event| !has(event, "drop"))
+                    .cloned()
+                    .collect();
+                let is_enrichment = input["FunctionName"].as_str().unwrap().ends_with("enrich");
+                let response = if is_enrichment {
+                    rest
+                } else {
+                    json!({"batchItemFailures": bad})
+                };
+                input["Payload"] = events().cloned().collect();
+                json!({"Payload": response.to_string()})
+            }
+            None => {
+                let entries = input["Entries"].as_array().unwrap().iter();
+                let bad = entries.filter(|one| one.to_string().contains("bad"));
+                json!({"FailedEntryCount": 0, "Failed": bad.map(|one| json!({"Id": one["Id"]})).collect::<Value>()})
+            }
+        };
+        seen.lock().unwrap().push(input);
+        Ok(response)
+    })
 }
 
 struct TestEnv {
