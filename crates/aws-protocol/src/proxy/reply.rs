@@ -11,7 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue, SET_COOKIE};
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, Response, StatusCode};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
@@ -106,7 +106,7 @@ impl ProxyResponse {
         }
         match text.trim_start().as_bytes().first() {
             Some(b'"') => Ok(Self::plain(string(text)?.into())),
-            Some(b'{') if is_meant(text)? => Self::from_fields(text, unnamed, false),
+            Some(b'{') if is_meant(text)? => Self::from_fields(text, unnamed),
             Some(_) | None => Ok(Self::plain(compact(text).into())),
         }
     }
@@ -118,7 +118,7 @@ impl ProxyResponse {
     }
 
     /// Builds the response from a result in API Gateway's payload format 1.0. The result must have
-    /// a status, and `multiValueHeaders` add values to `headers`.
+    /// a status.
     ///
     /// # Errors
     /// The result is not a valid response.
@@ -126,55 +126,85 @@ impl ProxyResponse {
         payload: &[u8],
         unnamed: &'static str,
     ) -> Result<Self, MalformedResponse> {
-        let mut response: Map<String, Value> =
+        let members: Map<String, Value> =
             hearth_bounded::json::from_slice(payload).map_err(|_| MalformedResponse)?;
-        if response.get("statusCode").is_none_or(Value::is_null) {
+        if members.get("statusCode").is_none_or(Value::is_null) {
             return Err(MalformedResponse);
         }
-        response.remove("cookies");
-        let lists = match response.remove("multiValueHeaders") {
-            Some(Value::Object(lists)) => lists,
-            Some(Value::Null) | None => Map::new(),
-            Some(_) => return Err(MalformedResponse),
-        };
-        let single = match response.remove("headers") {
-            Some(Value::Object(single)) => single,
-            Some(Value::Null) | None => Map::new(),
-            Some(_) => return Err(MalformedResponse),
-        };
+        Self::from_v1_members(members, unnamed)
+    }
+
+    /// Builds the response from the members of a result in payload format 1.0, which REST, HTTP and
+    /// WebSocket APIs share. "If the same key-value pair is specified in both, only the values from
+    /// `multiValueHeaders` will appear in the merged list."
+    ///
+    /// # Errors
+    /// The result is not a valid response.
+    pub fn from_v1_members(
+        mut members: Map<String, Value>,
+        unnamed: &'static str,
+    ) -> Result<Self, MalformedResponse> {
+        let mut take = |name: &str| members.remove(name).filter(|value| !value.is_null());
         let mut headers: BTreeMap<String, Vec<Value>> = BTreeMap::new();
-        let lists = lists.into_iter().map(|(name, values)| match values {
-            Value::Array(values) => (name, values),
-            value => (name, vec![value]),
-        });
-        let single = single.into_iter().map(|(name, value)| (name, vec![value]));
-        for (name, values) in lists.chain(single) {
-            let known = headers.entry(name.to_ascii_lowercase()).or_default();
-            for value in values {
-                if !value.is_null() && !known.contains(&value) {
-                    known.push(value);
+        for (member, may_repeat) in [("multiValueHeaders", true), ("headers", false)] {
+            let named = match take(member) {
+                Some(Value::Object(named)) if named.len() <= HEADERS_MAX => named,
+                Some(_) => return Err(MalformedResponse),
+                None => continue,
+            };
+            for (name, value) in named {
+                let known = headers.entry(name.to_ascii_lowercase()).or_default();
+                match value {
+                    Value::Array(values) if may_repeat => {
+                        known.extend(values.into_iter().filter(|value| !value.is_null()));
+                    }
+                    value if value.is_null() || known.contains(&value) => {}
+                    value => known.push(value),
                 }
             }
         }
-        response.insert("headers".to_owned(), serde_json::json!(headers));
-        Self::from_fields(&Value::Object(response).to_string(), unnamed, true)
+        let headers = headers
+            .into_iter()
+            .map(|(name, values)| (name, Value::Array(values)));
+        let fields = RawFunctionResponse {
+            status: take("statusCode"),
+            headers: Some(headers.collect()),
+            cookies: None,
+            body: None,
+            is_base64: None,
+        };
+        let head = ResponseHead::from_function_response(fields, unnamed, true)?;
+        let body = match take("body") {
+            Some(Value::String(text)) => text,
+            Some(other) => other.to_string(),
+            None => String::new(),
+        };
+        match take("isBase64Encoded") {
+            Some(Value::Bool(is_base64)) => Self::decoded(head, body, is_base64),
+            Some(_) => Err(MalformedResponse),
+            None => Self::decoded(head, body, false),
+        }
     }
 
-    fn from_fields(
-        text: &str,
-        unnamed: &'static str,
-        has_lists: bool,
-    ) -> Result<Self, MalformedResponse> {
+    fn from_fields(text: &str, unnamed: &'static str) -> Result<Self, MalformedResponse> {
         let fields: RawFunctionResponse<'_> =
             hearth_bounded::json::from_str(text).map_err(|_| MalformedResponse)?;
         let body = fields.body.map_or("null", RawValue::get);
         let is_base64 = fields.is_base64.unwrap_or_default();
-        let head = ResponseHead::from_function_response(fields, unnamed, has_lists)?;
+        let head = ResponseHead::from_function_response(fields, unnamed, false)?;
         let body = match body.as_bytes().first() {
             Some(b'"') => string(body)?,
             Some(b'n') => String::new(),
             Some(_) | None => compact(body),
         };
+        Self::decoded(head, body, is_base64)
+    }
+
+    fn decoded(
+        head: ResponseHead,
+        body: String,
+        is_base64: bool,
+    ) -> Result<Self, MalformedResponse> {
         let body = if is_base64 {
             STANDARD.decode(body).map_err(|_| MalformedResponse)?.into()
         } else {
@@ -190,6 +220,15 @@ impl ProxyResponse {
             Ok(Some((head, body))) => Ok(Self { head, body }),
             Ok(None) | Err(MalformedResponse) => Ok(Self::plain(payload)),
         }
+    }
+}
+
+impl From<ProxyResponse> for Response<Bytes> {
+    fn from(reply: ProxyResponse) -> Self {
+        let mut response = Self::new(reply.body);
+        *response.status_mut() = reply.head.status;
+        *response.headers_mut() = reply.head.headers;
+        response
     }
 }
 
@@ -239,7 +278,7 @@ impl ResponseHead {
                 Value::Array(values) if has_lists => values,
                 value => vec![value],
             };
-            let name = named(&name)?;
+            let name = remapped_header_name(&name)?;
             let mut values = values.into_iter().map(header_value);
             if let Some(first) = values.next() {
                 headers.insert(&name, first?);
@@ -286,7 +325,11 @@ fn header_value(fields: Value) -> Result<HeaderValue, MalformedResponse> {
     HeaderValue::try_from(text).map_err(|_| MalformedResponse)
 }
 
-fn named(name: &str) -> Result<HeaderName, MalformedResponse> {
+/// Returns the name under which a header of a function or an integration is sent.
+///
+/// # Errors
+/// The name is not a valid header name.
+pub fn remapped_header_name(name: &str) -> Result<HeaderName, MalformedResponse> {
     let lower = name.to_ascii_lowercase();
     let name = if REMAPPED.contains(&lower.as_str()) {
         format!("x-amzn-remapped-{lower}")
@@ -517,7 +560,7 @@ mod tests {
     #[test]
     fn the_first_format_has_headers_with_several_values() {
         let response = r#"{"statusCode": 201, "headers": {"A": "1", "B": 2}, "body": "x",
-        "multiValueHeaders": {"a": ["1", "3"], "Set-Cookie": ["c=1", "d=2"]}}"#;
+        "multiValueHeaders": {"a": ["1", "3"], "Set-Cookie": ["c=1", "d=2", "c=1"]}}"#;
         let reply = ProxyResponse::from_payload_v1(response.as_bytes(), "text/plain").unwrap();
         let all = |name: &str| {
             let values = reply.head.headers.get_all(name).iter();
@@ -528,7 +571,7 @@ mod tests {
         };
         assert_eq!(
             [all("a"), all("b"), all("set-cookie")],
-            ["1,3", "2", "c=1,d=2"]
+            ["1,3", "2", "c=1,d=2,c=1"]
         );
         assert_eq!(
             (reply.head.status, &reply.body[..]),

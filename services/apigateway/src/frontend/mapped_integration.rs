@@ -11,6 +11,7 @@ use hearth_apigateway_shared::functions::{FunctionTarget, function_arn_from_uri}
 use hearth_apigateway_shared::mapping::{MappingInput, ParameterLocation, expand_stage_variables};
 use hearth_apigateway_shared::vtl::{self, Overrides, Template};
 use hearth_apigateway_shared::{services, web};
+use hearth_aws_protocol::proxy::reply::remapped_header_name;
 use hearth_kit::CallError;
 use http::header::{
     ACCEPT, CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue,
@@ -24,7 +25,7 @@ use super::integrate::{add_trace, set, with_role};
 use super::program::{CompiledIntegrationResponse, Integration};
 use super::rejection::GatewayRejection;
 use super::routes::Route;
-use super::{compression, event, reply};
+use super::{compression, event};
 
 const JSON: &str = "application/json";
 /// The integration that forwards requests to a web server.
@@ -116,7 +117,7 @@ fn proxy_response(received: EndpointResponse) -> Result<Response<Bytes>, Gateway
     for (name, value) in &received.headers {
         let is_dropped = [TRANSFER_ENCODING, VIA].contains(name)
             || name == CONTENT_ENCODING && !compression::is_compressed(value);
-        if let Some(name) = reply::remapped_header_name(name.as_str()).filter(|_| !is_dropped) {
+        if !is_dropped && let Ok(name) = remapped_header_name(name.as_str()) {
             response.headers_mut().append(name, value.clone());
         }
     }
@@ -294,7 +295,7 @@ fn request(
 
 fn override_headers(headers: &mut HeaderMap, values: Vec<(String, Vec<String>)>) {
     for (name, values) in values {
-        let Some(name) = reply::remapped_header_name(&name) else {
+        let Ok(name) = remapped_header_name(&name) else {
             continue;
         };
         headers.remove(&name);

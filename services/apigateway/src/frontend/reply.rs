@@ -3,31 +3,26 @@
 //! "multiValueHeaders": {}, "body": "..." }`.
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/set-up-lambda-proxy-integrations.html>
 
-use std::collections::BTreeMap;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::header::CONTENT_TYPE;
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
-use serde::Deserialize;
-use serde_json::Value;
+use hearth_aws_protocol::proxy::reply::ProxyResponse;
+use http::Response;
+use serde_json::{Map, Value};
 
 use super::rejection::GatewayRejection;
 
-/// A function's output.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-struct LambdaProxyOutput {
-    status_code: Option<Value>,
-    headers: Option<BTreeMap<String, Value>>,
-    multi_value_headers: Option<BTreeMap<String, Vec<Value>>>,
-    body: Option<Value>,
-    is_base64_encoded: Option<bool>,
+/// Whether a REST API accepts a member of a function's output. HTTP APIs are more lenient.
+fn is_valid_member(name: &str, value: &Value) -> bool {
+    match (name, value) {
+        ("multiValueHeaders", Value::Object(lists)) => lists.values().all(Value::is_array),
+        ("statusCode" | "headers", _)
+        | ("body", Value::String(_))
+        | ("isBase64Encoded", Value::Bool(_))
+        | ("multiValueHeaders" | "body" | "isBase64Encoded", Value::Null) => true,
+        _ => false,
+    }
 }
-
-/// The connection-level headers that API Gateway renames if an integration's response sets them.
-const REMAPPED: [&str; 4] = ["connection", "content-length", "date", "server"];
 
 /// Converts a function's payload to an HTTP response. A base64 body is decoded only if
 /// `takes_binary` is true, which means that the client accepts one of the API's binary media types.
@@ -36,92 +31,25 @@ pub(super) fn response(
     payload: &[u8],
     takes_binary: bool,
 ) -> Result<Response<Bytes>, GatewayRejection> {
-    let malformed = |()| GatewayRejection::configuration_error(502);
-    let reply: LambdaProxyOutput =
-        hearth_core::json::from_slice(payload).map_err(|_| malformed(()))?;
-    let mut response = Response::new(Bytes::new());
-    *response.status_mut() = status(reply.status_code.as_ref())
-        .ok_or(())
-        .map_err(malformed)?;
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    let many = reply.multi_value_headers.unwrap_or_default();
-    for (name, values) in &many {
-        add(headers, name, values).ok_or(()).map_err(malformed)?;
+    let malformed = || GatewayRejection::configuration_error(502);
+    let mut members: Map<String, Value> =
+        hearth_core::json::from_slice(payload).map_err(|_| malformed())?;
+    if !members
+        .iter()
+        .all(|(name, value)| is_valid_member(name, value))
+    {
+        return Err(malformed());
     }
-    for (name, value) in reply.headers.unwrap_or_default() {
-        let is_known = many.keys().any(|known| known.eq_ignore_ascii_case(&name));
-        if is_known {
-            append(headers, &name, &value)
-                .ok_or(())
-                .map_err(malformed)?
-        } else {
-            add(headers, &name, &[value]).ok_or(()).map_err(malformed)?
-        }
-    }
-    let body = match reply.body {
-        None | Some(Value::Null) => String::new(),
-        Some(Value::String(text)) => text,
-        Some(_) => return Err(GatewayRejection::configuration_error(502)),
-    };
-    *response.body_mut() = if takes_binary && reply.is_base64_encoded == Some(true) {
-        STANDARD
-            .decode(body)
+    let is_base64 = members.remove("isBase64Encoded") == Some(Value::Bool(true));
+    let mut reply =
+        ProxyResponse::from_v1_members(members, "application/json").map_err(|_| malformed())?;
+    if takes_binary && is_base64 {
+        let decoded = STANDARD.decode(&reply.body);
+        reply.body = decoded
             .map_err(|_| GatewayRejection::configuration_error(500))?
-            .into()
-    } else {
-        body.into()
-    };
-    Ok(response)
-}
-
-/// Returns the status, which may be a string.
-fn status(provided: Option<&Value>) -> Option<StatusCode> {
-    let number = match provided {
-        None | Some(Value::Null) => Some(200),
-        Some(Value::Number(number)) => number.as_u64(),
-        Some(Value::String(text)) => text.trim().parse().ok(),
-        Some(_) => None,
-    };
-    let number = number.and_then(|number| u16::try_from(number).ok());
-    // A final response cannot have a status below 200.
-    let status = number.filter(|number| (200..600).contains(number))?;
-    StatusCode::from_u16(status).ok()
-}
-
-fn value_of(value: &Value) -> Option<HeaderValue> {
-    let text = match value {
-        Value::String(text) => text.clone(),
-        Value::Bool(_) | Value::Number(_) => value.to_string(),
-        Value::Null | Value::Array(_) | Value::Object(_) => return None,
-    };
-    HeaderValue::try_from(text).ok()
-}
-
-/// Sets a header to some values.
-fn add(headers: &mut HeaderMap, name: &str, values: &[Value]) -> Option<()> {
-    let (first, rest) = match values {
-        [] => return Some(()),
-        [first, rest @ ..] => (first, rest),
-    };
-    headers.insert(remapped_header_name(name)?, value_of(first)?);
-    rest.iter()
-        .try_for_each(|value| append(headers, name, value))
-}
-
-fn append(headers: &mut HeaderMap, name: &str, value: &Value) -> Option<()> {
-    headers.append(remapped_header_name(name)?, value_of(value)?);
-    Some(())
-}
-
-/// Returns the name under which a header of an integration is sent.
-pub(super) fn remapped_header_name(name: &str) -> Option<HeaderName> {
-    let lower = name.to_ascii_lowercase();
-    if REMAPPED.contains(&lower.as_str()) {
-        HeaderName::try_from(format!("x-amzn-remapped-{lower}")).ok()
-    } else {
-        HeaderName::try_from(lower).ok()
+            .into();
     }
+    Ok(reply.into())
 }
 
 #[cfg(test)]
@@ -172,13 +100,15 @@ mod tests {
     #[test]
     fn headers_may_have_several_values() {
         let payload = br#"{
-            "headers": { "Test-Multi": "solo", "Flag": true, "Date": "x" },
+            "headers": { "Test-Multi": "solo", "test-multi": "a", "Flag": true, "Date": "x",
+                "Transfer-Encoding": "chunked", "Unset": null },
             "multiValueHeaders": { "test-multi": ["a", "b"], "none": [] }
         }"#;
         let response = response(payload, false).unwrap();
         let headers = response.headers();
         let values: Vec<_> = headers.get_all("test-multi").iter().collect();
         assert_eq!(values, ["a", "b", "solo"]);
+        assert!(!headers.contains_key("transfer-encoding") && !headers.contains_key("unset"));
         assert_eq!(headers["flag"], "true");
         assert_eq!(headers["x-amzn-remapped-date"], "x");
         assert_eq!(headers["content-type"], "application/json");

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use hearth_apigateway_shared::services::pairs;
 use hearth_aws_protocol::proxy::request::{self, Connection};
 use hearth_kit::Signer;
 use http::header::COOKIE;
-use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 
 use super::request::{ClientIdentity, RoutedRequest};
@@ -121,14 +121,9 @@ fn iam(signer: &Signer) -> Value {
 
 /// Returns the values of a query by their names.
 fn queries(query: &str) -> BTreeMap<String, Vec<String>> {
-    let decoded = |text: &str| {
-        let spaced = text.replace('+', " ");
-        percent_decode_str(&spaced).decode_utf8_lossy().into_owned()
-    };
     let mut found: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        found.entry(decoded(name)).or_default().push(decoded(value));
+    for (name, value) in pairs(query) {
+        found.entry(name).or_default().push(value);
     }
     found
 }

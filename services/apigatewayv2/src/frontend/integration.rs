@@ -18,7 +18,7 @@ use serde_json::{Map, Value, json};
 
 use super::mapping::expand;
 use super::request::RoutedRequest;
-use super::{error_response, event};
+use super::{error_response, event, json_response};
 use crate::program::{Integration, function_arn};
 
 /// The content type for a response that specifies none. The value comes from AWS's own test tool,
@@ -126,13 +126,7 @@ async fn invoke(request: &RoutedRequest<'_>, integration: &Integration) -> Respo
     } else {
         ProxyResponse::from_payload_v1(&payload, UNNAMED)
     };
-    let Ok(ProxyResponse { head, body }) = reply else {
-        return failed();
-    };
-    let mut response = Response::new(body);
-    *response.status_mut() = head.status;
-    *response.headers_mut() = head.headers;
-    response
+    reply.map_or_else(|_| failed(), Response::from)
 }
 
 /// Invokes the function in a URI and returns its response, or `None` if it failed or may not be
@@ -265,16 +259,6 @@ async fn call_service_action(
             json_response(status, &body)
         }
     }
-}
-
-fn json_response(status: StatusCode, body: &Value) -> Response<Bytes> {
-    let mut response = Response::new(Bytes::from(body.to_string()));
-    *response.status_mut() = status;
-    let json = HeaderValue::from_static("application/json");
-    response
-        .headers_mut()
-        .insert(http::header::CONTENT_TYPE, json);
-    response
 }
 
 /// Converts a parameter to the type that the service expects.

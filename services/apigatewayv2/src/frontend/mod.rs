@@ -26,7 +26,7 @@ use hearth_kit::{Context, FrontendFuture, HttpFrontend};
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::{Request, Response, StatusCode};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use self::address::RequestTarget;
 use self::request::{ClientIdentity, RoutedRequest};
@@ -47,7 +47,11 @@ pub(crate) fn http_frontend() -> HttpFrontend {
 
 /// Returns the gateway's own error response: `{"message":"Not Found"}`.
 pub(crate) fn error_response(status: StatusCode, message: &str) -> Response<Bytes> {
-    let mut response = Response::new(Bytes::from(json!({"message": message}).to_string()));
+    json_response(status, &json!({"message": message}))
+}
+
+fn json_response(status: StatusCode, body: &Value) -> Response<Bytes> {
+    let mut response = Response::new(Bytes::from(body.to_string()));
     *response.status_mut() = status;
     let json = HeaderValue::from_static("application/json");
     response.headers_mut().insert(CONTENT_TYPE, json);
