@@ -5,6 +5,7 @@
 //!   actions of AWS services, [`web`] the web servers, and [`functions`] the functions.
 //! - [`roles`]: `iam:PassRole`, and the contexts of roles. [`authorization`]: clients' requests as
 //!   policies see them. [`domains`]: the names of custom domains.
+//! - [`paths`]: path templates and their matching.
 //! - [`openapi`]: the extensions that documents of both versions have.
 //! - [`jwt`]: client tokens. [`deflate`]: the compression of stored definitions.
 //! - [`access_log`]: delivery of access logs to log groups. [`metrics`]: CloudWatch metrics.
@@ -19,6 +20,7 @@ pub mod jwt;
 pub mod mapping;
 pub mod metrics;
 pub mod openapi;
+pub mod paths;
 pub mod roles;
 pub mod services;
 pub mod vtl;

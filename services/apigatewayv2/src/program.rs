@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hearth_aws_protocol::proxy::request::percent_decoded;
+use hearth_apigateway_shared::paths::{PathTemplate, Routing};
 use serde_json::Value;
 
 use crate::documents::{Definition, MemberMap, PartKind, pairs, text, texts};
@@ -92,17 +92,7 @@ pub(crate) struct Integration {
 pub(crate) struct RoutePattern {
     /// The method. `None` stands for `ANY`.
     method: Option<String>,
-    segments: Vec<Segment>,
-}
-
-/// A path segment, ordered by AWS's routing precedence: literal segments come first.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Segment {
-    Exact(String),
-    /// `{name}`
-    One(String),
-    /// `{name+}`
-    Rest(String),
+    template: PathTemplate,
 }
 
 /// A valid key of a route of an HTTP API.
@@ -121,89 +111,12 @@ pub(crate) fn route_key(key: &str) -> Option<RouteKey> {
         return Some(RouteKey::Default);
     }
     let (method, path) = key.split_once(' ')?;
-    if !METHODS.contains(&method) {
+    let template = PathTemplate::new(path, Routing::Http);
+    if !METHODS.contains(&method) || !path.starts_with('/') || !template.is_valid() {
         return None;
     }
-    let segments: Vec<&str> = path.strip_prefix('/')?.split('/').collect();
-    let last = segments.len() - 1;
-    let segment = |(at, segment): (usize, &&str)| {
-        let Some(name) = segment.strip_prefix('{') else {
-            let is_exact = !segment.contains(['{', '}', ' ']);
-            return is_exact.then(|| Segment::Exact((*segment).to_owned()));
-        };
-        let name = name.strip_suffix('}')?;
-        let (name, is_rest) = match name.strip_suffix('+') {
-            Some(name) => (name, true),
-            None => (name, false),
-        };
-        if name.is_empty() || name.contains(['{', '}', '+']) || (is_rest && at != last) {
-            return None;
-        }
-        Some(if is_rest {
-            Segment::Rest(name.to_owned())
-        } else {
-            Segment::One(name.to_owned())
-        })
-    };
-    let segments = segments.iter().enumerate().map(segment);
-    Some(RouteKey::Path(RoutePattern {
-        method: (method != "ANY").then(|| method.to_owned()),
-        segments: segments.collect::<Option<_>>()?,
-    }))
-}
-
-impl RoutePattern {
-    /// Returns the path parameters if this pattern matches.
-    fn parameters(&self, method: &str, path: &str) -> Option<BTreeMap<String, String>> {
-        if self
-            .method
-            .as_ref()
-            .is_some_and(|expected| expected != method)
-        {
-            return None;
-        }
-        let mut rest = Some(path.strip_prefix('/').unwrap_or(path));
-        let mut found = BTreeMap::new();
-        for segment in &self.segments {
-            let left = rest?;
-            let (first, after) = match left.split_once('/') {
-                Some((first, after)) => (first, Some(after)),
-                None => (left, None),
-            };
-            rest = after;
-            match segment {
-                Segment::Exact(expected) => {
-                    if percent_decoded(first.as_bytes()) != *expected {
-                        return None;
-                    }
-                }
-                Segment::One(_) | Segment::Rest(_) if first.is_empty() && after.is_none() => {
-                    return None;
-                }
-                Segment::One(name) => {
-                    found.insert(name.clone(), percent_decoded(first.as_bytes()));
-                }
-                Segment::Rest(name) => {
-                    found.insert(name.clone(), percent_decoded(left.as_bytes()));
-                    rest = None;
-                }
-            }
-        }
-        rest.is_none().then_some(found)
-    }
-
-    /// Returns the rank in AWS's routing precedence: "1. Full match for a route and method. 2.
-    /// Match for a route and method with a greedy path variable". Source:
-    /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/http-api-develop-routes.html>
-    fn rank(&self) -> (bool, Vec<u8>, bool) {
-        let kinds = self.segments.iter().map(|segment| match segment {
-            Segment::Exact(_) => 0,
-            Segment::One(_) => 1,
-            Segment::Rest(_) => 2,
-        });
-        let kinds: Vec<u8> = kinds.collect();
-        (kinds.contains(&2), kinds, self.method.is_none())
-    }
+    let method = (method != "ANY").then(|| method.to_owned());
+    Some(RouteKey::Path(RoutePattern { method, template }))
 }
 
 impl CompiledDeployment {
@@ -254,7 +167,11 @@ impl CompiledDeployment {
             }
         };
         let mut routes: Vec<_> = definition.all(PartKind::Route).map(route).collect();
-        routes.sort_by_key(|route| route.path.as_ref().map(RoutePattern::rank));
+        // A route with a method comes before `ANY` with the same path.
+        routes.sort_by_cached_key(|route| {
+            let path = route.path.as_ref()?;
+            Some((path.template.rank(), path.method.is_none()))
+        });
         Self { routes }
     }
 
@@ -271,8 +188,11 @@ impl CompiledDeployment {
     ) -> Option<(&Route, BTreeMap<String, String>)> {
         let mut routes = self.routes.iter();
         let found = routes.find_map(|route| {
-            let parameters = route.path.as_ref()?.parameters(method, path)?;
-            Some((route, parameters))
+            let pattern = route.path.as_ref()?;
+            if pattern.method.as_ref().is_some_and(|own| own != method) {
+                return None;
+            }
+            Some((route, pattern.template.parameters(path)?))
         });
         found.or_else(|| Some((self.find_by_key("$default")?, BTreeMap::new())))
     }

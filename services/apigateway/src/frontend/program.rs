@@ -11,7 +11,7 @@ use hearth_core::policy::Policy;
 use serde_json::{Map, Value};
 
 use super::binary::BinaryMediaTypes;
-use super::routes::RouteTree;
+use super::routes::RouteTable;
 use super::schema::ModelValidators;
 use crate::definition::RestApiDefinition;
 use crate::entity::Entity;
@@ -30,7 +30,7 @@ pub(crate) struct CompiledApi {
     pub(super) policy: Option<Policy>,
     /// The binary media types.
     pub(super) binary: BinaryMediaTypes,
-    pub(super) routes: RouteTree,
+    pub(super) routes: RouteTable,
     /// The authorizers by id.
     pub(super) authorizers: BTreeMap<String, Entity>,
     /// The gateway responses by type.
@@ -100,7 +100,7 @@ impl CompiledApi {
     /// Compiles a deployment's snapshot.
     pub(super) fn new(snapshot: Snapshot) -> Self {
         let Snapshot { api, definition } = snapshot;
-        let mut routes = RouteTree::default();
+        let mut routes = RouteTable::default();
         for (id, resource) in &definition.resources {
             let methods = resource.methods.iter().map(|(name, shown)| {
                 let validator = shown.text("requestValidatorId");
