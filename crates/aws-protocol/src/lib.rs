@@ -12,12 +12,14 @@
 //! - [`error`]: [`ApiError`]. [`codes`]: the codes that all services share.
 //! - [`sigv4`]: signatures. [`sigv4::Verifier`] checks the head before the body is read.
 //! - [`proxy`]: HTTP requests as events of functions.
+//! - [`cors`]: requests from web pages, and the rules that allow them.
 //! - [`cbor`]: documents of the JSON protocol in CBOR.
 //! - [`event_stream`]: the messages of a streamed response.
 //! - [`other_service`]: rejects requests for services that Hearth does not have.
 
 pub mod cbor;
 pub mod codes;
+pub mod cors;
 mod enumeration;
 pub mod error;
 pub mod event_stream;

@@ -4,20 +4,14 @@
 //! page's origin instead. Function URLs have their own rules (`hearth_lambda::function_url::cors`).
 
 use bytes::Bytes;
+use hearth_aws_protocol::cors::CorsRequest;
 use hearth_aws_protocol::router;
 use hearth_lambda::MODEL;
-use http::header::{
-    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
-    ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS,
-    ACCESS_CONTROL_REQUEST_METHOD, HeaderValue, ORIGIN,
-};
+use http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue};
 use http::request::Parts;
-use http::{HeaderMap, Method, Response};
+use http::{HeaderMap, Response};
 
 const ANY: HeaderValue = HeaderValue::from_static("*");
-/// How long browsers may cache a preflight response: one day, in seconds. Browsers cap it at their
-/// own maximum.
-const MAX_AGE: HeaderValue = HeaderValue::from_static("86400");
 /// The response headers that are exposed to web pages because the SDK reads them. The SDK uses the
 /// date to correct the clock skew of its signatures.
 const EXPOSED: HeaderValue = HeaderValue::from_static(
@@ -26,22 +20,10 @@ const EXPOSED: HeaderValue = HeaderValue::from_static(
 
 /// Returns the response to a preflight for a call of the API. Preflights are not signed.
 pub(super) fn preflight(request: &Parts) -> Option<Response<Bytes>> {
-    if request.method != Method::OPTIONS || !request.headers.contains_key(ORIGIN) {
-        return None;
-    }
-    let requested = request.headers.get(ACCESS_CONTROL_REQUEST_METHOD)?;
-    let method = Method::from_bytes(requested.as_bytes()).ok()?;
+    let preflight = CorsRequest::preflight(&request.method, &request.headers)?;
     let (path, query) = (request.uri.path(), request.uri.query());
-    router::find(MODEL.operations, method.as_str(), path, query)?;
-    let mut response = Response::new(Bytes::new());
-    let headers = response.headers_mut();
-    headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, ANY);
-    headers.insert(ACCESS_CONTROL_ALLOW_METHODS, requested.clone());
-    headers.insert(ACCESS_CONTROL_MAX_AGE, MAX_AGE);
-    if let Some(names) = request.headers.get(ACCESS_CONTROL_REQUEST_HEADERS) {
-        headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
-    }
-    Some(response)
+    router::find(MODEL.operations, &preflight.method, path, query)?;
+    Some(preflight.allow_any_origin(&preflight.method))
 }
 
 /// Adds the headers that let a page read the response to its call.
@@ -74,12 +56,12 @@ mod tests {
         ];
         let response = response_to("OPTIONS", INVOKE, &headers).unwrap();
         assert_eq!(response[ACCESS_CONTROL_ALLOW_ORIGIN], "*");
-        assert_eq!(response[ACCESS_CONTROL_ALLOW_METHODS], "POST");
+        assert_eq!(response["access-control-allow-methods"], "POST");
         assert_eq!(
-            response[ACCESS_CONTROL_ALLOW_HEADERS],
+            response["access-control-allow-headers"],
             "authorization,x-amz-date"
         );
-        assert_eq!(response[ACCESS_CONTROL_MAX_AGE], "86400");
+        assert_eq!(response["access-control-max-age"], "86400");
     }
 
     #[test]

@@ -19,6 +19,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures::future::poll_fn;
 use hearth_aws_protocol::ApiError;
+use hearth_aws_protocol::cors::CorsRequest;
 use hearth_aws_protocol::protocol::rest_json::encode_error;
 use hearth_aws_protocol::proxy::prelude::{self, Prelude};
 use hearth_aws_protocol::proxy::reply::{MalformedResponse, ProxyResponse, ResponseHead};
@@ -128,9 +129,17 @@ pub(super) async fn handle(
 impl UrlRequest<'_> {
     /// Returns the response, and whether bytes of the body may still arrive.
     async fn respond(&self, body: &mut Incoming) -> (Response<ResponseBody>, bool) {
-        let (cors, request) = (self.url.config.cors(), &self.parts.headers);
-        let headers = cors.and_then(|cors| cors::preflight(cors, &self.parts.method, request));
-        if let Some(headers) = headers {
+        let cors = self.url.config.cors().and_then(|cors| {
+            Some((
+                cors,
+                CorsRequest::new(&self.parts.method, &self.parts.headers)?,
+            ))
+        });
+        if let Some((cors, request)) = &cors
+            && request.is_preflight
+        {
+            let mut headers = HeaderMap::new();
+            cors::apply(cors, request, &mut headers);
             return (
                 preflight(headers),
                 !body::drain(body, self.client.slot).await,
@@ -144,7 +153,7 @@ impl UrlRequest<'_> {
                     .await
             }
         };
-        if let Some(cors) = cors {
+        if let Some((cors, request)) = &cors {
             cors::apply(cors, request, response.headers_mut());
         }
         (response, must_close)

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use hearth_aws_protocol::cors::CorsRule;
 use serde_json::Value;
 
 use crate::documents::{MemberMap, pairs, text, texts};
@@ -16,18 +17,7 @@ pub(crate) struct ApiSettingsView {
     pub(crate) needs_domain: bool,
     /// The expression that selects the route of a message, for WebSockets.
     pub(crate) selection: String,
-    pub(crate) cors: Option<Cors>,
-}
-
-/// The CORS configuration.
-#[derive(Debug, Default)]
-pub(crate) struct Cors {
-    pub(crate) has_credentials: bool,
-    pub(crate) headers: Vec<String>,
-    pub(crate) methods: Vec<String>,
-    pub(crate) origins: Vec<String>,
-    pub(crate) exposed: Vec<String>,
-    pub(crate) max_age_s: Option<i64>,
+    pub(crate) cors: Option<CorsRule>,
 }
 
 fn is_true(members: &MemberMap, name: &str) -> bool {
@@ -46,7 +36,7 @@ impl ApiSettingsView {
             is_websocket: text(members, "ProtocolType") == Some("WEBSOCKET"),
             needs_domain: is_true(members, "DisableExecuteApiEndpoint"),
             selection: string(members, "RouteSelectionExpression"),
-            cors: cors.filter(|cors| !cors.is_empty()).map(|cors| Cors {
+            cors: cors.filter(|cors| !cors.is_empty()).map(|cors| CorsRule {
                 has_credentials: is_true(cors, "AllowCredentials"),
                 headers: texts(cors.get("AllowHeaders")),
                 methods: texts(cors.get("AllowMethods")),

@@ -4,15 +4,12 @@
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use hearth_aws_protocol::cors::CorsRequest;
 use hearth_core::ids::AccountId;
 use hearth_kit::{Context, Error, FrontendFuture, HttpFrontend, Mirror, Service};
-use http::header::{
-    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
-    ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS, AUTHORIZATION, CONTENT_TYPE,
-    HeaderValue, ORIGIN,
-};
+use http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
-use http::{Method, Request, Response, StatusCode};
+use http::{Request, Response, StatusCode};
 use serde_json::{Value, json};
 
 use crate::documents::Pool;
@@ -79,10 +76,8 @@ fn is_unsigned_operation(parts: &Parts) -> bool {
 
 /// Whether a request is a browser's CORS preflight for an operation that needs no signature.
 fn is_preflight(parts: &Parts) -> bool {
-    parts.method == Method::OPTIONS
-        && parts.uri.path() == "/"
-        && parts.headers.contains_key(ORIGIN)
-        && header(parts, ACCESS_CONTROL_REQUEST_HEADERS.as_str()).contains(TARGET)
+    let preflight = CorsRequest::preflight(&parts.method, &parts.headers);
+    parts.uri.path() == "/" && preflight.is_some_and(|preflight| preflight.announces(TARGET))
 }
 
 /// Parses a path of the form `/POOL/.well-known/NAME` into the pool id and the document name, which
@@ -162,9 +157,10 @@ pub fn issuer_response(mirror: &Mirror, request: &Parts) -> Option<Response<Byte
 fn serve(cx: &Context, request: Request<Bytes>) -> FrontendFuture<'_> {
     Box::pin(async move {
         let (parts, body) = request.into_parts();
-        let mut response = if parts.method == Method::OPTIONS {
-            preflight(&parts)
-        } else if is_unsigned_operation(&parts) {
+        if let Some(preflight) = CorsRequest::preflight(&parts.method, &parts.headers) {
+            return preflight.allow_any_origin("POST");
+        }
+        let mut response = if is_unsigned_operation(&parts) {
             let reply = call(cx, &parts, &body).await;
             reply.unwrap_or_else(|error| MODEL.error_response(&error, &cx.request.id))
         } else {
@@ -183,18 +179,6 @@ fn serve(cx: &Context, request: Request<Bytes>) -> FrontendFuture<'_> {
         headers.entry(ACCESS_CONTROL_ALLOW_ORIGIN).or_insert(any);
         response
     })
-}
-
-fn preflight(parts: &Parts) -> Response<Bytes> {
-    let mut response = Response::new(Bytes::new());
-    let headers = response.headers_mut();
-    let post = HeaderValue::from_static("POST");
-    headers.insert(ACCESS_CONTROL_ALLOW_METHODS, post);
-    headers.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("86400"));
-    if let Some(names) = parts.headers.get(ACCESS_CONTROL_REQUEST_HEADERS) {
-        headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
-    }
-    response
 }
 
 async fn call(cx: &Context, parts: &Parts, body: &Bytes) -> Result<Response<Bytes>, Error> {
@@ -241,8 +225,13 @@ mod tests {
             "content-type,x-amz-target",
         );
         let origin = ("origin", "https://a.example");
-        assert!(is_preflight(&parts("OPTIONS", "/", &[origin, request])));
-        assert!(!is_preflight(&parts("OPTIONS", "/", &[origin])));
+        let post = ("access-control-request-method", "POST");
+        assert!(is_preflight(&parts(
+            "OPTIONS",
+            "/",
+            &[origin, post, request]
+        )));
+        assert!(!is_preflight(&parts("OPTIONS", "/", &[origin, post])));
     }
 
     #[test]

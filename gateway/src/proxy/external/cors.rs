@@ -3,20 +3,16 @@
 
 use hearth_aws_client::Body;
 use hearth_aws_protocol::ApiError;
-use http::header::{
-    ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
-    ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, VARY,
-};
+use hearth_aws_protocol::cors::{CorsRequest, CorsRule};
 use http::request::Parts;
-use http::{HeaderMap, Method, Response};
+use http::{HeaderMap, Response};
 
+use super::error;
 use super::kinds::require;
-use super::{error, header};
 use crate::proxy::xml::Element;
 
 const RULES_MAX: usize = 100;
 const METHODS: [&str; 5] = ["DELETE", "GET", "HEAD", "POST", "PUT"];
-const VARIES: &str = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
 
 fn values<'a>(rule: &'a Element, name: &'a str) -> impl Iterator<Item = &'a str> {
     let named = rule.children.iter().filter(move |child| child.name == name);
@@ -33,50 +29,22 @@ pub(super) fn validate(rules: &Element) -> Result<(), ApiError> {
     })
 }
 
-/// Whether a string matches a pattern with at most one `*`.
-fn is_match(pattern: &str, text: &str) -> bool {
-    match pattern.split_once('*') {
-        None => pattern == text,
-        Some((start, end)) => text.strip_prefix(start).is_some_and(|r| r.ends_with(end)),
-    }
-}
-
 /// Returns the response headers of the first rule that matches a request or its preflight.
 pub(super) fn response_headers(rules: &Element, head: &Parts) -> Option<HeaderMap> {
-    let origin = header(&head.headers, "origin")?;
-    let method = match head.method {
-        Method::OPTIONS => header(&head.headers, "access-control-request-method")?,
-        _ => head.method.as_str(),
-    };
-    let requested = header(&head.headers, "access-control-request-headers");
-    let requested = requested.unwrap_or_default().to_ascii_lowercase();
-    let names = requested.split(',').map(str::trim);
-    let names: Vec<&str> = names.filter(|name| !name.is_empty()).collect();
-    let (rule, pattern) = rules.children.iter().find_map(|rule| {
-        let pattern = values(rule, "AllowedOrigin").find(|one| is_match(one, origin))?;
-        let allows = |name: &&str| {
-            values(rule, "AllowedHeader").any(|one| is_match(&one.to_ascii_lowercase(), name))
+    let request = CorsRequest::new(&head.method, &head.headers)?;
+    rules.children.iter().find_map(|rule| {
+        let list = |name: &'static str| values(rule, name).map(str::to_owned).collect();
+        let rule = CorsRule {
+            origins: list("AllowedOrigin"),
+            methods: list("AllowedMethod"),
+            headers: list("AllowedHeader"),
+            exposed: list("ExposeHeader"),
+            has_credentials: false,
+            // Without a valid age, browsers use their own short default.
+            max_age_s: values(rule, "MaxAgeSeconds").find_map(|age| age.parse().ok()),
         };
-        let has_method = values(rule, "AllowedMethod").any(|one| one == method);
-        (has_method && names.iter().all(allows)).then_some((rule, pattern))
-    })?;
-    let list = |name| values(rule, name).collect::<Vec<_>>().join(", ");
-    let (origin, credentials) = match pattern {
-        "*" => ("*", ""),
-        _ => (origin, "true"),
-    };
-    let all = [
-        (ACCESS_CONTROL_ALLOW_ORIGIN, origin.to_owned()),
-        (ACCESS_CONTROL_ALLOW_CREDENTIALS, credentials.to_owned()),
-        (ACCESS_CONTROL_ALLOW_METHODS, list("AllowedMethod")),
-        (ACCESS_CONTROL_ALLOW_HEADERS, names.join(", ")),
-        (ACCESS_CONTROL_EXPOSE_HEADERS, list("ExposeHeader")),
-        (ACCESS_CONTROL_MAX_AGE, list("MaxAgeSeconds")),
-        (VARY, VARIES.to_owned()),
-    ];
-    let all = all.into_iter().filter(|(_, value)| !value.is_empty());
-    let all = all.filter_map(|(name, value)| Some((name, value.try_into().ok()?)));
-    Some(all.collect())
+        rule.bucket_headers(&request)
+    })
 }
 
 pub(super) fn preflight_response(allowed: Option<HeaderMap>) -> Result<Response<Body>, ApiError> {

@@ -9,7 +9,6 @@
 pub(crate) mod address;
 pub(crate) mod authorizer;
 pub(crate) mod cache;
-mod cors;
 pub(crate) mod event;
 pub(crate) mod integration;
 pub(crate) mod mapping;
@@ -21,6 +20,7 @@ use bytes::Bytes;
 use hearth_apigateway_shared::access_log::{self, AccessLogs};
 use hearth_apigateway_shared::authorization::has_dot_segment;
 use hearth_apigateway_shared::metrics::CompletedRequest;
+use hearth_aws_protocol::cors::CorsRequest;
 use hearth_core::usage::items::HTTP_REQUESTS;
 use hearth_kit::{Context, FrontendFuture, HttpFrontend};
 use http::header::{CONTENT_TYPE, HeaderValue};
@@ -69,13 +69,11 @@ fn serve(cx: &Context, request: Request<Bytes>) -> FrontendFuture<'_> {
             return not_found();
         };
         let api = Arc::clone(&address.api);
-        let cors = api.cors.as_ref().map(|cors| {
-            let is_preflight = cors::is_preflight(&parts.method, &parts.headers);
-            (cors, parts.headers.clone(), is_preflight)
-        });
+        let cors = api.cors.as_ref();
+        let cors_request = cors.and_then(|_| CorsRequest::new(&parts.method, &parts.headers));
         let (staged, started_ms) = (address.stage.clone(), cx.platform.unix_ms());
-        let mut response = match &cors {
-            Some((_, _, true)) => {
+        let mut response = match &cors_request {
+            Some(request) if request.is_preflight => {
                 let mut response = Response::new(Bytes::new());
                 *response.status_mut() = StatusCode::NO_CONTENT;
                 response
@@ -93,8 +91,8 @@ fn serve(cx: &Context, request: Request<Bytes>) -> FrontendFuture<'_> {
             let resource = format!("execute-api:{}", api.id);
             cx.record_usage(cx.account(), HTTP_REQUESTS, &resource, 1);
         }
-        if let Some((cors, headers, is_preflight)) = cors {
-            cors::apply(cors, &headers, response.headers_mut(), is_preflight);
+        if let Some(cors) = cors {
+            cors.apply_to_http_api(cors_request.as_ref(), response.headers_mut());
         }
         if let Ok(id) = HeaderValue::from_str(&cx.request.id) {
             response.headers_mut().insert("apigw-requestid", id);
