@@ -100,3 +100,17 @@ impl FunctionTarget<'_> {
         Ok(EndpointResponse::from_function_payload(invoked.payload))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn uris_name_functions() {
+        let arn = "arn:aws:lambda:us-east-1:123456789012:function:f:live";
+        let uri =
+            format!("arn:aws:apigateway:r:lambda:path/2015-03-31/functions/{arn}/invocations");
+        assert_eq!(function_arn_from_uri(&uri), Some(arn));
+        assert_eq!(function_arn_from_uri(arn), None);
+    }
+}

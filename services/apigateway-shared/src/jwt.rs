@@ -129,6 +129,14 @@ pub fn issuer(token: &str) -> Option<String> {
     claims.get("iss")?.as_str().map(str::to_owned)
 }
 
+/// Returns the token in the value of an identity source, which may start with `Bearer`.
+pub fn bearer_token(sent: &str) -> &str {
+    match sent.trim().split_once(' ') {
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => token.trim(),
+        _ => sent.trim(),
+    }
+}
+
 /// Returns the keys of an issuer. They are fetched again after two hours, or for an unknown key.
 async fn keys(cx: &Context, cache: &IssuerKeyCache, issuer: &str, id: &str) -> Option<Arc<JwkSet>> {
     let now_ms = cx.platform.unix_ms();

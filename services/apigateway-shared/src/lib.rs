@@ -5,6 +5,7 @@
 //!   actions of AWS services, [`web`] the web servers, and [`functions`] the functions.
 //! - [`roles`]: `iam:PassRole`, and the contexts of roles. [`authorization`]: clients' requests as
 //!   policies see them. [`domains`]: the names of custom domains.
+//! - [`authorizer`]: the results of Lambda authorizers, and their cache.
 //! - [`paths`]: path templates and their matching.
 //! - [`openapi`]: the extensions that documents of both versions have.
 //! - [`jwt`]: client tokens. [`deflate`]: the compression of stored definitions.
@@ -12,6 +13,7 @@
 
 pub mod access_log;
 pub mod authorization;
+pub mod authorizer;
 pub mod deflate;
 pub mod domains;
 pub mod endpoint;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use hearth_apigateway_shared::authorizer::ResponseFormat;
 use hearth_apigateway_shared::paths::{PathTemplate, Routing};
 use serde_json::Value;
 
@@ -54,17 +55,19 @@ pub(crate) enum AuthorizerKind {
         issuer: String,
         audience: Vec<String>,
     },
-    Function {
-        /// The URI with the function's ARN.
-        uri: String,
-        /// The role that invokes the function. If `None`, the function's policy applies.
-        credentials: Option<String>,
-        /// Whether events have the payload format 2.0.
-        is_new: bool,
-        /// Whether responses have the form `{"isAuthorized": true}`.
-        is_simple: bool,
-        ttl_s: u64,
-    },
+    Function(LambdaAuthorizer),
+}
+
+#[derive(Debug)]
+pub(crate) struct LambdaAuthorizer {
+    /// The URI with the function's ARN.
+    pub(crate) uri: String,
+    /// The role that invokes the function. If `None`, the function's policy applies.
+    pub(crate) credentials: Option<String>,
+    /// Whether events have the payload format 2.0.
+    pub(crate) is_new: bool,
+    pub(crate) format: ResponseFormat,
+    pub(crate) ttl_s: u64,
 }
 
 /// The backend that handles a route's requests, with its settings parsed.
@@ -237,30 +240,22 @@ impl Authorizer {
                     issuer: string(jwt, "Issuer"),
                     audience: texts(jwt.get("Audience")),
                 },
-                None => AuthorizerKind::Function {
+                None => AuthorizerKind::Function(LambdaAuthorizer {
                     uri: string(part, "AuthorizerUri"),
                     credentials: text(part, "AuthorizerCredentialsArn").map(str::to_owned),
                     is_new: text(part, "AuthorizerPayloadFormatVersion") == Some("2.0"),
-                    is_simple: part.get("EnableSimpleResponses") == Some(&Value::Bool(true)),
+                    format: match part.get("EnableSimpleResponses") {
+                        Some(Value::Bool(true)) => ResponseFormat::Simple,
+                        _ => ResponseFormat::Policy,
+                    },
                     ttl_s: part
                         .get("AuthorizerResultTtlInSeconds")
                         .and_then(Value::as_u64)
                         .unwrap_or(0),
-                },
+                }),
             },
         }
     }
-}
-
-/// Returns the ARN of the function in the URI of an integration or an authorizer. The URI is the
-/// ARN itself, or has the form
-/// `arn:aws:apigateway:REGION:lambda:path/2015-03-31/functions/ARN/invocations`.
-pub(crate) fn function_arn(uri: &str) -> &str {
-    let Some((_, rest)) = uri.split_once(":lambda:path/") else {
-        return uri;
-    };
-    let arn = rest.split_once("/functions/").map_or(rest, |(_, arn)| arn);
-    arn.strip_suffix("/invocations").unwrap_or(arn)
 }
 
 #[cfg(test)]
@@ -362,14 +357,5 @@ mod tests {
         ] {
             assert!(route_key(key).is_none(), "{key}");
         }
-    }
-
-    #[test]
-    fn uris_name_functions() {
-        let arn = "arn:aws:lambda:us-east-1:123456789012:function:f:live";
-        let long = format!(
-            "arn:aws:apigateway:us-east-1:lambda:path/2015-03-31/functions/{arn}/invocations"
-        );
-        assert_eq!([function_arn(arn), function_arn(&long)], [arn, arn]);
     }
 }

@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_apigateway_shared::authorization::{INVOKE, verify_signature};
+use hearth_apigateway_shared::authorizer::{
+    AuthorizerCache, AuthorizerError, AuthorizerQuery, AuthorizerResult, ResponseFormat,
+};
 use hearth_apigateway_shared::jwt::{self, IssuerKeyCache, TokenRejection, TokenRequirements};
 use hearth_aws_protocol::codes as shared;
 use hearth_core::Arn;
@@ -13,7 +16,6 @@ use hearth_core::policy::PolicyResult;
 use hearth_kit::Error;
 use serde_json::{Map, Value, json};
 
-use super::decision::{AuthorizerCache, AuthorizerResult};
 use super::event;
 use super::exchange::Exchange;
 use super::integrate::invoke;
@@ -86,11 +88,7 @@ async fn token(
     scopes: &[String],
 ) -> Result<Map<String, Value>, GatewayRejection> {
     let sent = identity(exchange, authorizer)?;
-    let sent = sent.first().map_or("", String::as_str).trim();
-    let token = match sent.split_once(' ') {
-        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => token.trim(),
-        _ => sent,
-    };
+    let token = jwt::bearer_token(sent.first().map_or("", String::as_str));
     let claimed = jwt::issuer(token);
     let providers = texts(authorizer.get("providerARNs"));
     let mut issuers = providers.iter().filter_map(|provider| issuer(provider));
@@ -213,9 +211,7 @@ async fn authorize_with_lambda(
     let identity = identity(exchange, authorizer)?;
     let started_ms = exchange.cx.platform.unix_ms();
     let decision = decision(exchange, route, authorizer, &identity).await?;
-    let policy_result = exchange
-        .invoke_request()
-        .evaluate(&decision.policy_document);
+    let policy_result = decision.evaluate(&exchange.invoke_request());
     match policy_result {
         PolicyResult::Deny => return Err(explicitly()),
         PolicyResult::Nothing
@@ -225,7 +221,7 @@ async fn authorize_with_lambda(
         }
         _ => {}
     }
-    let mut described = decision.context_values();
+    let mut described = decision.context.clone();
     let took_ms = exchange.cx.platform.unix_ms().saturating_sub(started_ms);
     described.insert("integrationLatency".to_owned(), took_ms.into());
     exchange.context["authorizer"] = described.into();
@@ -283,47 +279,39 @@ async fn decision(
     let ttl = authorizer
         .get("authorizerResultTtlInSeconds")
         .and_then(Value::as_u64);
-    let ttl_ms = ttl.unwrap_or(TTL_S) * 1_000;
     let (api, stage) = (&exchange.address.api, &exchange.address.stage);
-    let revision = exchange.stage.get("revision");
-    let key = json!([api, stage, revision, id, identity]).to_string();
-    let now_ms = exchange.cx.platform.unix_ms();
-    let decisions = exchange.cx.part::<AuthorizerCache>();
-    let is_cacheable = ttl_ms > 0 && !identity.is_empty();
-    if let Some(known) = decisions.get(&key, now_ms).filter(|_| is_cacheable) {
-        return Ok(known);
-    }
-    let event = match authorizer.text("type") {
-        Some("REQUEST") => {
-            let mut event = event::common_event_members(exchange, route);
-            event["type"] = "REQUEST".into();
-            event
-        }
-        _ => json!({ "type": "TOKEN", "authorizationToken": identity.first() }),
+    let name = json!([api, stage, exchange.stage.get("revision"), id]).to_string();
+    let query = AuthorizerQuery {
+        authorizer: &name,
+        identity,
+        format: ResponseFormat::Rest,
+        ttl_s: ttl.unwrap_or(TTL_S),
+        now_ms: exchange.cx.platform.unix_ms(),
     };
-    let mut event = event;
-    event["methodArn"] = exchange.arn().into();
-    let source = exchange
-        .cx
-        .arn("execute-api", &format!("{api}/authorizers/{id}"));
-    let uri = authorizer.text("authorizerUri").unwrap_or_default();
-    let credentials = authorizer.text("authorizerCredentials");
-    let payload = Bytes::from(event.to_string());
-    let invoked = invoke(exchange, uri, credentials, &source, None, payload).await;
-    let invoked = invoked.map_err(|_| GatewayRejection::authorizer_failure())?;
-    if invoked.is_error {
-        let error: Value = hearth_core::json::from_slice(&invoked.payload).unwrap_or_default();
-        return Err(match error["errorMessage"].as_str() {
-            // "If the token is 'unauthorized', the function returns a 401 error."
-            Some("Unauthorized") => GatewayRejection::unauthorized(),
-            _ => GatewayRejection::authorizer_failure(),
-        });
-    }
-    let decision = AuthorizerResult::read(&invoked.payload)
-        .ok_or_else(GatewayRejection::authorizer_failure)?;
-    let decision = Arc::new(decision);
-    if is_cacheable {
-        decisions.put(key, now_ms, now_ms + ttl_ms, Arc::clone(&decision));
-    }
-    Ok(decision)
+    let invocation = Box::pin(async {
+        let mut event = match authorizer.text("type") {
+            Some("REQUEST") => {
+                let mut event = event::common_event_members(exchange, route);
+                event["type"] = "REQUEST".into();
+                event
+            }
+            _ => json!({ "type": "TOKEN", "authorizationToken": identity.first() }),
+        };
+        event["methodArn"] = exchange.arn().into();
+        let source = exchange
+            .cx
+            .arn("execute-api", &format!("{api}/authorizers/{id}"));
+        let uri = authorizer.text("authorizerUri").unwrap_or_default();
+        let credentials = authorizer.text("authorizerCredentials");
+        let payload = Bytes::from(event.to_string());
+        invoke(exchange, uri, credentials, &source, None, payload).await
+    });
+    let cache = exchange.cx.part::<AuthorizerCache>();
+    cache
+        .result(query, invocation)
+        .await
+        .map_err(|error| match error {
+            AuthorizerError::Unauthorized => GatewayRejection::unauthorized(),
+            AuthorizerError::Failed => GatewayRejection::authorizer_failure(),
+        })
 }

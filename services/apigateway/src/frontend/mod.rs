@@ -14,7 +14,6 @@ mod authorize;
 mod binary;
 mod cache;
 mod compression;
-mod decision;
 mod event;
 mod exchange;
 mod integrate;
@@ -34,7 +33,6 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 pub(crate) use cache::ResponseCache;
-pub(crate) use decision::AuthorizerCache;
 use hearth_apigateway_shared::access_log::{self, AccessLogs};
 use hearth_apigateway_shared::authorization::has_dot_segment;
 use hearth_apigateway_shared::metrics::CompletedRequest;

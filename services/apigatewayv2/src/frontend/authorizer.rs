@@ -1,20 +1,19 @@
 //! Authorizes a client for a route: by a signature, a token or a function.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use hearth_apigateway_shared::authorization::{InvokeRequest, verify_signature};
+use hearth_apigateway_shared::authorization::verify_signature;
+use hearth_apigateway_shared::authorizer::{AuthorizerError, AuthorizerQuery};
 use hearth_apigateway_shared::jwt::{self, TokenRejection, TokenRequirements};
-use hearth_core::policy::{Policy, PolicyResult};
+use hearth_core::policy::PolicyResult;
 use http::header::{HeaderValue, WWW_AUTHENTICATE};
 use http::{Response, StatusCode};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use super::integration::call_function;
+use super::integration::invoke_function;
 use super::mapping::expand;
 use super::request::{ClientIdentity, RoutedRequest};
 use super::{error_response, event};
-use crate::program::{Authorizer, AuthorizerKind, Route, RouteAuthorization};
+use crate::program::{Authorizer, AuthorizerKind, LambdaAuthorizer, Route, RouteAuthorization};
 
 /// Authorizes the client of a request. The error is the response to send.
 pub(crate) async fn check(
@@ -46,7 +45,7 @@ pub(crate) async fn check_with(
             };
             token(request, authorizer, requirements).await
         }
-        AuthorizerKind::Function { .. } => function(request, authorizer, event).await,
+        AuthorizerKind::Function(lambda) => function(request, authorizer, lambda, event).await,
     }
 }
 
@@ -93,10 +92,7 @@ async fn token(
     };
     let source = authorizer.sources.first().map_or("", String::as_str);
     let sent = expand(source, |name| request.variable(name)).ok_or_else(failed)?;
-    let token = match sent.split_once(' ') {
-        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => token.trim(),
-        _ => sent.trim(),
-    };
+    let token = jwt::bearer_token(&sent);
     if token.is_empty() {
         return Err(challenge(""));
     }
@@ -122,14 +118,9 @@ async fn token(
 async fn function(
     request: &RoutedRequest<'_>,
     authorizer: &Authorizer,
+    lambda: &LambdaAuthorizer,
     event: Option<Value>,
 ) -> Result<ClientIdentity, RejectionResponse> {
-    let AuthorizerKind::Function {
-        is_simple, ttl_s, ..
-    } = &authorizer.kind
-    else {
-        return Err(forbidden());
-    };
     let values = authorizer.sources.iter();
     let values: Option<Vec<String>> = values
         .map(|source| match source.strip_prefix("route.") {
@@ -140,52 +131,48 @@ async fn function(
         })
         .collect();
     let values = values.ok_or_else(failed)?;
-    // "If you specify identity sources, the request must have all of them."
-    if values.iter().any(String::is_empty) {
-        return Err(unauthorized());
-    }
-    let now_ms = request.cx.platform.unix_ms();
-    let identity = json!([authorizer.id, values]).to_string();
-    let (cache, is_cacheable) = (&request.stage.cache, *ttl_s > 0 && !values.is_empty());
-    let known = cache
-        .cached_authorizer_response(&identity, now_ms)
-        .filter(|_| is_cacheable);
-    let response = match known {
-        Some(response) => response,
-        None => {
-            let response = Arc::new(invoked(request, authorizer, &values, event).await?);
-            if is_cacheable {
-                let ends_ms = now_ms + ttl_s.saturating_mul(1_000);
-                cache.cache_authorizer_response(identity, now_ms, ends_ms, Arc::clone(&response));
-            }
-            response
-        }
+    let uri = expand(&lambda.uri, |name| request.variable(name)).ok_or_else(failed)?;
+    let query = AuthorizerQuery {
+        authorizer: &authorizer.id,
+        identity: &values,
+        format: lambda.format,
+        ttl_s: lambda.ttl_s,
+        now_ms: request.cx.platform.unix_ms(),
     };
-    evaluate_authorizer_response(&response, *is_simple, &request.invoke_request())
+    let invocation = Box::pin(async {
+        let resource = format!("{}/authorizers/{}", request.address.api.id, authorizer.id);
+        let source = request.cx.arn("execute-api", &resource);
+        let payload = authorizer_event(request, lambda.is_new, &values, event).to_string();
+        let role = lambda.credentials.as_deref();
+        invoke_function(request.cx, &uri, role, &source, payload.into()).await
+    });
+    let result = request.stage.cache.authorizers.result(query, invocation);
+    let result = result.await.map_err(|error| match error {
+        AuthorizerError::Unauthorized => unauthorized(),
+        AuthorizerError::Failed => failed(),
+    })?;
+    if result.evaluate(&request.invoke_request()) != PolicyResult::Allow {
+        return Err(forbidden());
+    }
+    Ok(ClientIdentity::Function {
+        principal: result.principal.clone(),
+        context: result.context.clone(),
+    })
 }
 
-async fn invoked(
+fn authorizer_event(
     request: &RoutedRequest<'_>,
-    authorizer: &Authorizer,
+    is_new: bool,
     values: &[String],
     event: Option<Value>,
-) -> Result<Map<String, Value>, RejectionResponse> {
-    let AuthorizerKind::Function {
-        uri,
-        credentials,
-        is_new,
-        ..
-    } = &authorizer.kind
-    else {
-        return Err(failed());
-    };
+) -> Value {
     let mut event = match event {
         Some(event) => event,
-        None if *is_new => event::payload_v2(request),
+        None if is_new => event::payload_v2(request),
         None => event::payload_v1(request),
     };
     event["type"] = "REQUEST".into();
-    if *is_new {
+    if is_new {
         event["routeArn"] = request.invoke_request().arn().into();
         event["identitySource"] = json!(values);
         event::without_nulls(&mut event);
@@ -194,43 +181,5 @@ async fn invoked(
         event["identitySource"] = values.join(",").into();
         event["authorizationToken"] = values.join(",").into();
     }
-    let resource = format!("{}/authorizers/{}", request.address.api.id, authorizer.id);
-    let uri = expand(uri, |name| request.variable(name)).ok_or_else(failed)?;
-    let source = request.cx.arn("execute-api", &resource);
-    let payload = call_function(
-        request.cx,
-        uri.as_str(),
-        credentials.as_deref(),
-        &source,
-        event.to_string().into(),
-    );
-    let payload = payload.await.ok_or_else(failed)?;
-    hearth_core::json::from_slice(&payload).map_err(|_| failed())
-}
-
-/// Returns the client if the function's response allows the request. Source:
-/// <https://docs.aws.amazon.com/apigateway/latest/developerguide/http-api-lambda-authorizer.html>
-pub(super) fn evaluate_authorizer_response(
-    response: &Map<String, Value>,
-    is_simple: bool,
-    request: &InvokeRequest<'_>,
-) -> Result<ClientIdentity, RejectionResponse> {
-    let is_allowed = if is_simple {
-        response.get("isAuthorized") == Some(&Value::Bool(true))
-    } else {
-        let Some(document) = response.get("policyDocument") else {
-            return Err(failed());
-        };
-        let policy = Policy::parse_identity(&document.to_string());
-        policy.is_ok_and(|policy| request.evaluate(&policy) == PolicyResult::Allow)
-    };
-    if !is_allowed {
-        return Err(forbidden());
-    }
-    let context = response.get("context").and_then(Value::as_object);
-    let principal = response.get("principalId").and_then(Value::as_str);
-    Ok(ClientIdentity::Function {
-        principal: principal.map(str::to_owned),
-        context: context.cloned().unwrap_or_default(),
-    })
+    event
 }

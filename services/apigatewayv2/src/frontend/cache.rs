@@ -2,27 +2,20 @@
 //! buckets. Every change to the stage resets it.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use hearth_apigateway_shared::authorizer::AuthorizerCache;
 use hearth_apigateway_shared::jwt::IssuerKeyCache;
-use serde_json::{Map, Value};
 
 use crate::settings::Throttle;
-
-/// The maximum number of cached authorizer responses per stage. The limit is Hearth's own.
-const RESPONSES_MAX: usize = 10_000;
-
-/// Values by name, each with a time in milliseconds since 1970.
-type TimestampedMap<T> = Mutex<HashMap<String, (u64, T)>>;
 
 /// The cached state of one stage.
 #[derive(Debug, Default)]
 pub(crate) struct StageCache {
     pub(crate) keys: IssuerKeyCache,
-    /// Authorizer responses and their expiry times.
-    authorizer_responses: TimestampedMap<Arc<Map<String, Value>>>,
+    pub(crate) authorizers: AuthorizerCache,
     /// The token bucket of each route: the time of its last update, and the tokens left.
-    tokens: TimestampedMap<f64>,
+    tokens: Mutex<HashMap<String, (u64, f64)>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -30,34 +23,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl StageCache {
-    pub(crate) fn cached_authorizer_response(
-        &self,
-        identity: &str,
-        now_ms: u64,
-    ) -> Option<Arc<Map<String, Value>>> {
-        let responses = lock(&self.authorizer_responses);
-        let (ends_ms, response) = responses.get(identity)?;
-        (now_ms < *ends_ms).then(|| Arc::clone(response))
-    }
-
-    /// Caches an authorizer response, evicting the oldest ones if needed.
-    pub(crate) fn cache_authorizer_response(
-        &self,
-        identity: String,
-        now_ms: u64,
-        ends_ms: u64,
-        response: Arc<Map<String, Value>>,
-    ) {
-        let mut responses = lock(&self.authorizer_responses);
-        if responses.len() >= RESPONSES_MAX {
-            responses.retain(|_, (ends_ms, _)| *ends_ms > now_ms);
-        }
-        if responses.len() >= RESPONSES_MAX {
-            responses.clear();
-        }
-        responses.insert(identity, (ends_ms, response));
-    }
-
     /// Whether a request may start now. The rule is a token bucket, as on AWS.
     pub(crate) fn admits(&self, route: &str, throttle: Throttle, now_ms: u64) -> bool {
         let mut tokens = lock(&self.tokens);
@@ -96,16 +61,6 @@ mod tests {
                 admitted(99_000)
             ],
             [3, 1, 2, 3]
-        );
-    }
-
-    #[test]
-    fn responses_end_in_time() {
-        let cache = StageCache::default();
-        cache.cache_authorizer_response("a".to_owned(), 0, 10, Arc::default());
-        assert!(
-            cache.cached_authorizer_response("a", 9).is_some()
-                && cache.cached_authorizer_response("a", 10).is_none()
         );
     }
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use hearth_apigateway_shared::functions::FunctionTarget;
+use hearth_apigateway_shared::functions::{FunctionTarget, function_arn_from_uri};
 use hearth_apigateway_shared::roles::assume_role;
 use hearth_aws_protocol::proxy::reply::ProxyResponse;
-use hearth_kit::Context;
+use hearth_kit::{CallError, Context, InvocationOutput};
 use http::header::{
     CONNECTION, CONTENT_LENGTH, HOST, HeaderName, HeaderValue, TRANSFER_ENCODING, UPGRADE,
 };
@@ -19,7 +19,7 @@ use serde_json::{Map, Value, json};
 use super::mapping::expand;
 use super::request::RoutedRequest;
 use super::{error_response, event, json_response};
-use crate::program::{Integration, function_arn};
+use crate::program::Integration;
 
 /// The content type for a response that specifies none. The value comes from AWS's own test tool,
 /// which copies it from the real service.
@@ -130,8 +130,7 @@ async fn invoke(request: &RoutedRequest<'_>, integration: &Integration) -> Respo
 }
 
 /// Invokes the function in a URI and returns its response, or `None` if it failed or may not be
-/// invoked. The call is authorized by the role if there is one, and otherwise by the function's
-/// policy.
+/// invoked.
 pub(crate) async fn call_function(
     cx: &Context,
     uri: &str,
@@ -139,17 +138,28 @@ pub(crate) async fn call_function(
     source_arn: &str,
     payload: Bytes,
 ) -> Option<Bytes> {
-    let role = match role {
-        Some(role) => Some(assume_role(cx, role).ok()?),
-        None => None,
-    };
+    let invoked = invoke_function(cx, uri, role, source_arn, payload)
+        .await
+        .ok()?;
+    (!invoked.is_error).then_some(invoked.payload)
+}
+
+/// Invokes the function in a URI, which may also be the function's ARN. The call is authorized by
+/// the role if there is one, and otherwise by the function's policy.
+pub(super) async fn invoke_function(
+    cx: &Context,
+    uri: &str,
+    role: Option<&str>,
+    source_arn: &str,
+    payload: Bytes,
+) -> Result<InvocationOutput, CallError> {
+    let role = role.map(|role| assume_role(cx, role)).transpose()?;
     let target = FunctionTarget {
-        arn: function_arn(uri),
+        arn: function_arn_from_uri(uri).unwrap_or(uri),
         role: role.as_ref(),
         source_arn,
     };
-    let invoked = target.invoke(cx, None, payload).await.ok()?;
-    (!invoked.is_error).then_some(invoked.payload)
+    target.invoke(cx, None, payload).await
 }
 
 /// Forwards the request to a web server. `{proxy}` in the server's URL is the parameter of the

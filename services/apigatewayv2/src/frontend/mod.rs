@@ -206,7 +206,6 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use bytes::Bytes;
-    use hearth_apigateway_shared::authorization::InvokeRequest;
     use hearth_kit::{InvocationOutput, run};
     use http::{Request, Response};
     use serde_json::{Value, json};
@@ -559,28 +558,6 @@ mod tests {
         assert_eq!(event["routeArn"], arn);
         site.ok("ResetAuthorizersCache", json!({"StageName": "$default"}));
         assert_eq!((send("good"), invocation_count()), (200, 3));
-    }
-
-    #[test]
-    fn a_policy_decides_about_the_route() {
-        let policy = |effect: &str, resource: &str| {
-            let statement = json!([{
-                "Effect": effect, "Action": "execute-api:Invoke", "Resource": resource,
-            }]);
-            let document = json!({"Version": "2012-10-17", "Statement": statement});
-            let response = json!({"principalId": "p", "policyDocument": document});
-            let (cx, headers) = (Cluster::new().cx, http::HeaderMap::new());
-            let request = InvokeRequest::new(&cx, &headers, "api/dev/GET", Some("/a"));
-            super::authorizer::evaluate_authorizer_response(
-                response.as_object().unwrap(),
-                false,
-                &request,
-            )
-            .is_ok()
-        };
-        assert!(policy("Allow", "arn:aws:execute-api:*:*:api/*/GET/*"));
-        assert!(!policy("Allow", "arn:aws:execute-api:*:*:api/*/POST/*"));
-        assert!(!policy("Deny", "*"));
     }
 
     #[test]
