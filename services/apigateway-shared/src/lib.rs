@@ -4,7 +4,7 @@
 //! - [`endpoint`]: requests to integration endpoints, and their responses. [`services`] has the
 //!   actions of AWS services, [`web`] the web servers, and [`functions`] the functions.
 //! - [`roles`]: `iam:PassRole`, and the contexts of roles. [`authorization`]: clients' requests as
-//!   policies see them. [`domains`]: the names of custom domains.
+//!   policies see them. [`domains`]: default endpoints, custom domains and their mappings.
 //! - [`authorizer`]: the results of Lambda authorizers, and their cache.
 //! - [`paths`]: path templates and their matching.
 //! - [`openapi`]: the extensions that documents of both versions have.

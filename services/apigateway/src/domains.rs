@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_apigateway_shared::domains::{DomainError, check_name};
+use hearth_apigateway_shared::domains::{DOMAINS_MAX, DomainError, check_name, domain_arn};
 use hearth_kit::{
     Context, DocumentType as _, Error, InputWithMembers, NewDocument, too_many_writers,
 };
@@ -22,11 +22,8 @@ use crate::model::{
 };
 use crate::patches::{self, PatchField, PatchFieldKind, field};
 
-/// "Public custom domain names per account per Region 120".
-/// <https://docs.aws.amazon.com/apigateway/latest/developerguide/limits.html>
-const DOMAINS_MAX: u32 = 120;
 /// The base path that AWS reports for a mapping with an empty path.
-const NO_PATH: &str = "(none)";
+pub(crate) const NO_PATH: &str = "(none)";
 
 const FIELDS: &[PatchField] = &[
     field("certificateArn", PatchFieldKind::Text),
@@ -118,7 +115,7 @@ fn new_domain(cx: &Context, name: &str, members: Map<String, Value>) -> Result<E
         domain.set("securityPolicy", "TLS_1_2");
     }
     domain.set("domainName", name);
-    domain.set("domainNameArn", arn(cx, name));
+    domain.set("domainNameArn", domain_arn(cx, name));
     domain.set("domainNameStatus", "AVAILABLE");
     domain.set("endpointConfiguration", endpoint);
     // Report a made-up target host in AWS's format, with AWS's hosted zone id. CloudFront has one
@@ -136,15 +133,11 @@ fn new_domain(cx: &Context, name: &str, members: Map<String, Value>) -> Result<E
     Ok(domain)
 }
 
-fn arn(cx: &Context, name: &str) -> String {
-    format!("arn:aws:apigateway:{}::/domainnames/{name}", cx.region)
-}
-
 pub(crate) async fn get_domain_name(
     cx: &Context,
     input: GetDomainNameRequest,
 ) -> Result<Entity, Error> {
-    let name = input.domain_name;
+    let name = input.domain_name.to_ascii_lowercase();
     let found = cx.get::<Domain>(&name).await?.ok_or_else(no_domain)?;
     Ok(found.value.0.with_tags(&found.tags, false))
 }
@@ -167,7 +160,7 @@ pub(crate) async fn update_domain_name(
     input: UpdateDomainNameRequest,
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let name = input.domain_name;
+    let name = input.domain_name.to_ascii_lowercase();
     let changed = cx.update::<Domain, _>(&name, |found| {
         let no_entry = |_: &str| bad_request("Invalid patch path");
         patches::apply(&mut found.value.0, &patches, FIELDS, no_entry)?;
@@ -181,7 +174,7 @@ pub(crate) async fn delete_domain_name(
     cx: &Context,
     input: DeleteDomainNameRequest,
 ) -> Result<(), Error> {
-    let name = input.domain_name;
+    let name = input.domain_name.to_ascii_lowercase();
     for mut plan in cx.attempts() {
         let found = cx.get::<Domain>(&name).await?.ok_or_else(no_domain)?;
         cx.each::<BasePath>(&format!("{name}/"), |path| {
@@ -227,7 +220,7 @@ pub(crate) async fn create_base_path_mapping(
     cx: &Context,
     input: CreateBasePathMappingRequest,
 ) -> Result<Entity, Error> {
-    let domain = input.domain_name;
+    let domain = input.domain_name.to_ascii_lowercase();
     let path = input.base_path.as_deref().map_or(NO_PATH, path);
     let mapping = Entity::from(json!({
         "basePath": path, "restApiId": input.rest_api_id,
@@ -260,7 +253,7 @@ pub(crate) async fn get_base_path_mapping(
     cx: &Context,
     input: GetBasePathMappingRequest,
 ) -> Result<Entity, Error> {
-    let domain = input.domain_name;
+    let domain = input.domain_name.to_ascii_lowercase();
     let name = format!("{domain}/{}", path(&input.base_path));
     let found = cx.get::<BasePath>(&name).await?;
     found.map(|found| found.value.0).ok_or_else(no_mapping)
@@ -270,7 +263,7 @@ pub(crate) async fn get_base_path_mappings(
     cx: &Context,
     input: GetBasePathMappingsRequest,
 ) -> Result<EntityPage, Error> {
-    let domain = input.domain_name;
+    let domain = input.domain_name.to_ascii_lowercase();
     cx.get::<Domain>(&domain).await?.ok_or_else(no_domain)?;
     let after = input.position.as_deref().and_then(hearth_kit::page::after);
     let (items, position) = cx
@@ -286,7 +279,7 @@ pub(crate) async fn update_base_path_mapping(
     input: UpdateBasePathMappingRequest,
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
-    let domain = input.domain_name;
+    let domain = input.domain_name.to_ascii_lowercase();
     let name = format!("{domain}/{}", path(&input.base_path));
     for mut plan in cx.attempts() {
         let found = cx.get::<BasePath>(&name).await?.ok_or_else(no_mapping)?;
@@ -299,9 +292,13 @@ pub(crate) async fn update_base_path_mapping(
         let new_path = mapping.text("basePath").map_or(NO_PATH, path).to_owned();
         mapping.set("basePath", new_path.as_str());
         check_mapping(cx, &mapping).await?;
+        let new_name = format!("{domain}/{new_path}");
+        if new_name != name && cx.get::<BasePath>(&new_name).await?.is_some() {
+            return Err(conflict("Base path already exists for this domain name"));
+        }
         plan.delete(&found);
         plan.write(NewDocument {
-            name: &format!("{domain}/{new_path}"),
+            name: &new_name,
             value: &BasePath(mapping.clone()),
             tags: &BTreeMap::new(),
             secret: None,
@@ -317,7 +314,7 @@ pub(crate) async fn delete_base_path_mapping(
     cx: &Context,
     input: DeleteBasePathMappingRequest,
 ) -> Result<(), Error> {
-    let domain = input.domain_name;
+    let domain = input.domain_name.to_ascii_lowercase();
     let name = format!("{domain}/{}", path(&input.base_path));
     for mut plan in cx.attempts() {
         let found = cx.get::<BasePath>(&name).await?.ok_or_else(no_mapping)?;

@@ -444,3 +444,23 @@ fn an_exported_document_creates_the_same_api() {
         assert!(again["requestValidatorId"].is_null() || kind == "oas30");
     }
 }
+
+#[test]
+fn a_mapping_cannot_move_onto_another_one() {
+    let (_, cx) = platform();
+    let (api, domain) = (api(&cx), json!({ "domainName": "Shop.Example.com" }));
+    call(&cx, "CreateDomainName", domain.clone());
+    for path in ["a", "b"] {
+        let mapping = json!({ "basePath": path, "restApiId": api["restApiId"] });
+        call(&cx, "CreateBasePathMapping", merged(&domain, mapping));
+    }
+    let patch = json!({ "op": "replace", "path": "/basePath", "value": "b" });
+    let moved = merged(
+        &domain,
+        json!({ "basePath": "a", "patchOperations": [patch] }),
+    );
+    assert_eq!(
+        text(try_call(&cx, "UpdateBasePathMapping", moved)),
+        "Base path already exists for this domain name"
+    );
+}

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use hearth_apigateway_shared::domains::{DomainError, check_name};
+use hearth_apigateway_shared::domains::{
+    DOMAINS_MAX, DomainError, MAPPING_KEY_MAX, check_name, domain_arn,
+};
 use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
 use hearth_kit::{
     Context, DocumentType as _, Error, HandlerFuture, NewDocument, StoredDocument, too_many_writers,
@@ -15,9 +17,8 @@ use crate::documents::{Api, Domain, MemberMap, Stage, pairs, text};
 use crate::parts::limits;
 use crate::responses::{bad_request, build_response, conflict, list, not_found, too_many};
 
-/// The maximum number of domains per account, and of mappings per domain. Sources:
+/// The maximum number of mappings per domain. Source:
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-account-level-limits-table.html>
-const DOMAINS_MAX: u32 = 120;
 const MAPPINGS_MAX: usize = 200;
 
 fn name_of(members: &MemberMap) -> String {
@@ -31,10 +32,7 @@ fn missing(name: &str) -> Error {
 
 fn shown(cx: &Context, found: &StoredDocument<Domain>) -> MemberMap {
     let mut members = found.value.members.clone();
-    let arn = format!(
-        "arn:aws:apigateway:{}::/domainnames/{}",
-        cx.region, found.name
-    );
+    let arn = domain_arn(cx, &found.name);
     members.insert("DomainNameArn".to_owned(), arn.into());
     members.insert("Tags".to_owned(), json!(found.tags));
     members
@@ -229,7 +227,7 @@ fn put(
             "ApiMapping key already exists for this domain name",
         ));
     }
-    if key.starts_with('/') || key.ends_with('/') || key.len() > 300 {
+    if key.starts_with('/') || key.ends_with('/') || key.len() > MAPPING_KEY_MAX {
         return Err(bad_request(
             "API mapping key should not start or end with a slash.",
         ));

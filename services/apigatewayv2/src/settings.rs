@@ -128,45 +128,29 @@ impl StageView {
 #[derive(Debug)]
 pub(crate) struct DomainView {
     pub(crate) name: String,
-    /// The API mappings, sorted with the longest path prefix first.
-    pub(crate) mappings: Vec<DomainApiMapping>,
+    /// The API mappings by their path, which has no leading or trailing slash.
+    pub(crate) mappings: BTreeMap<String, DomainApiMapping>,
 }
 
 /// A mapping of a path of a domain to a stage of an API.
 #[derive(Debug)]
 pub(crate) struct DomainApiMapping {
-    /// The path prefix, without leading or trailing slashes. Empty for all paths.
-    pub(crate) key: String,
     pub(crate) api: String,
     pub(crate) stage: String,
 }
 
 impl DomainView {
     pub(crate) fn new<'m>(name: String, mappings: impl Iterator<Item = &'m MemberMap>) -> Self {
-        let mut mappings: Vec<_> = mappings
-            .map(|mapping| DomainApiMapping {
-                key: string(mapping, "ApiMappingKey"),
-                api: string(mapping, "ApiId"),
-                stage: string(mapping, "Stage"),
-            })
-            .collect();
-        mappings.sort_by_key(|mapping| std::cmp::Reverse(mapping.key.len()));
-        Self { name, mappings }
-    }
-
-    /// Returns the mapping of a path, and the rest of the path.
-    pub(crate) fn find<'p>(&self, path: &'p str) -> Option<(&DomainApiMapping, &'p str)> {
-        let rest = |key: &str| {
-            if key.is_empty() {
-                return Some(path);
-            }
-            let rest = path.strip_prefix('/')?.strip_prefix(key)?;
-            match rest {
-                "" => Some("/"),
-                _ => rest.starts_with('/').then_some(rest),
-            }
-        };
-        let mut mappings = self.mappings.iter();
-        mappings.find_map(|mapping| Some((mapping, rest(&mapping.key)?)))
+        let mappings = mappings.map(|mapping| {
+            let (api, stage) = (string(mapping, "ApiId"), string(mapping, "Stage"));
+            (
+                string(mapping, "ApiMappingKey"),
+                DomainApiMapping { api, stage },
+            )
+        });
+        Self {
+            name,
+            mappings: mappings.collect(),
+        }
     }
 }

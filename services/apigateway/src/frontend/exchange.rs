@@ -232,11 +232,9 @@ fn add_forwarded_headers(cx: &Context, address: &RequestTarget, headers: &mut He
     let is_secure = headers
         .get("x-forwarded-proto")
         .is_some_and(|value| value == "https");
-    let port = address.host.rsplit_once(':').map(|(_, port)| port);
-    let port = port.unwrap_or(if is_secure { "443" } else { "80" });
-    if let Ok(value) = HeaderValue::from_str(port) {
-        headers.entry("x-forwarded-port").or_insert(value);
-    }
+    let port = address.port.unwrap_or(if is_secure { 443 } else { 80 });
+    let port = HeaderValue::from(port);
+    headers.entry("x-forwarded-port").or_insert(port);
     headers
         .entry("x-forwarded-proto")
         .or_insert(HeaderValue::from_static("http"));

@@ -74,6 +74,7 @@ pub(crate) async fn test_invoke_method(
         path: bare.to_owned(),
         of_domain: None,
         host: format!("{}.execute-api.{}.amazonaws.com", api.id(), cx.region),
+        port: None,
     };
     let chosen = SelectedDeployment {
         stage: Arc::new(stage),

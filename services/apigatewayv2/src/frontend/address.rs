@@ -3,18 +3,15 @@
 
 use std::sync::Arc;
 
+use hearth_apigateway_shared::domains::{RequestHost, find_mapping, split_first_segment};
 use hearth_core::ids::AccountId;
 use hearth_kit::Mirror;
-use http::header::HOST;
 use http::request::Parts;
 
 use crate::documents::{Api, Domain, Stage};
 use crate::settings::{ApiSettingsView, StageView};
 use crate::sockets::connections;
 
-/// The path prefix that reaches APIs at the cluster's own host names.
-pub(crate) const PREFIX: &str = hearth_core::names::API_PATH;
-const LABEL: &str = "execute-api.";
 const DEFAULT: &str = "$default";
 
 /// The API and stage that a request targets.
@@ -35,20 +32,6 @@ pub(crate) struct RequestTarget {
     pub(crate) is_default_endpoint: bool,
 }
 
-/// Returns the host and the port of a request.
-fn host(parts: &Parts) -> (String, Option<u16>) {
-    let header = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
-    let authority = parts.uri.authority().map(http::uri::Authority::as_str);
-    let host = header.or(authority).unwrap_or_default();
-    let (name, port) = match host.rsplit_once(':') {
-        // The last colon may be inside an IPv6 address. In that case the host ends with a bracket
-        // and has no port.
-        Some((name, port)) if !port.ends_with(']') => (name, port.parse().ok()),
-        Some(_) | None => (host, None),
-    };
-    (name.trim_end_matches('.').to_ascii_lowercase(), port)
-}
-
 /// Returns the owner of the API that a request is for, if there is one.
 pub(crate) fn owner(mirror: &Mirror, parts: &Parts) -> Option<AccountId> {
     find(mirror, parts).map(|address| address.account)
@@ -57,25 +40,15 @@ pub(crate) fn owner(mirror: &Mirror, parts: &Parts) -> Option<AccountId> {
 /// Returns the API of a request, if there is one.
 pub(crate) fn find(mirror: &Mirror, parts: &Parts) -> Option<RequestTarget> {
     let path = parts.uri.path();
-    let (domain, port) = host(parts);
-    if let Some((id, rest)) = domain.split_once('.')
-        && rest.starts_with(LABEL)
-    {
-        let id = id.to_owned();
-        return resolve_stage(mirror, &id, path, domain, port);
-    }
-    if let Some(rest) = path.strip_prefix(PREFIX) {
-        let (id, rest) = match rest.find('/') {
-            Some(slash) => rest.split_at(slash),
-            None => (rest, "/"),
-        };
-        return resolve_stage(mirror, id, rest, domain, port);
+    let host = RequestHost::new(parts);
+    if let Some((id, rest)) = host.default_endpoint(path) {
+        return resolve_stage(mirror, id, rest, &host);
     }
     // SDKs that have no custom endpoint for `@connections` requests send them to the cluster's
     // endpoint. The API and the stage then come from the connection ID.
     if let Some(id) = connections::connection_id_from_path(path) {
         let (api, stage) = connections::parse_api_and_stage(&id)?;
-        let address = resolve_stage(mirror, &api, &format!("/{stage}{path}"), domain, port)?;
+        let address = resolve_stage(mirror, &api, &format!("/{stage}{path}"), &host)?;
         // Do not apply `DisableExecuteApiEndpoint`, because the host may be a custom domain. This
         // is safe because `@connections` requests are signed and reach no route.
         return address.api.is_websocket.then_some(RequestTarget {
@@ -83,11 +56,8 @@ pub(crate) fn find(mirror: &Mirror, parts: &Parts) -> Option<RequestTarget> {
             ..address
         });
     }
-    let (account, domains) = mirror.by_id::<Domain>(&domain).or_else(|| {
-        let (_, parent) = domain.split_once('.')?;
-        mirror.by_id::<Domain>(&format!("*.{parent}"))
-    })?;
-    let (mapping, rest) = domains.find(path)?;
+    let (account, domain) = host.custom_domain::<Domain>(mirror)?;
+    let (mapping, rest) = find_mapping(path, |key| domain.mappings.get(key))?;
     let api = mirror.get::<Api>(&account, &mapping.api)?;
     let stage = mirror.get::<Stage>(&account, &format!("{}/{}", mapping.api, mapping.stage));
     Some(RequestTarget {
@@ -96,8 +66,8 @@ pub(crate) fn find(mirror: &Mirror, parts: &Parts) -> Option<RequestTarget> {
         stage,
         path: path.to_owned(),
         rest: rest.to_owned(),
-        domain,
-        port,
+        domain: host.name,
+        port: host.port,
         is_default_endpoint: false,
     })
 }
@@ -107,16 +77,11 @@ fn resolve_stage(
     mirror: &Mirror,
     id: &str,
     path: &str,
-    domain: String,
-    port: Option<u16>,
+    host: &RequestHost<'_>,
 ) -> Option<RequestTarget> {
     let (account, api) = mirror.by_id::<Api>(id)?;
     let stage = |name: &str| mirror.get::<Stage>(&account, &format!("{id}/{name}"));
-    let inner = path.strip_prefix('/').unwrap_or(path);
-    let (first, rest) = match inner.find('/') {
-        Some(slash) => inner.split_at(slash),
-        None => (inner, "/"),
-    };
+    let (first, rest) = split_first_segment(path);
     let is_default = [DEFAULT, "%24default"].contains(&first);
     let (stage, path, rest) = match stage(first) {
         Some(stage) if !is_default => (Some(stage), path, rest),
@@ -130,8 +95,8 @@ fn resolve_stage(
         stage,
         path,
         rest,
-        domain,
-        port,
+        domain: host.name.clone(),
+        port: host.port,
         is_default_endpoint: true,
     })
 }
