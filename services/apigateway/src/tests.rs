@@ -387,10 +387,9 @@ fn an_exported_document_creates_the_same_api() {
             "parameters": [{ "name": "q", "in": "query", "schema": { "type": "string" } }],
             "requestBody": { "content": { "application/json": { "schema": { "$ref": "#/components/schemas/Pet" } } } },
             "responses": { "200": { "content": {}, "headers": { "X-A": {} } } },
-            "x-amazon-apigateway-integration": {
-                "type": "mock", "responses": { "default": { "statusCode": "200" } },
-            },
+            "x-amazon-apigateway-integration": { "$ref": "#/x-mock" },
         } } },
+        "x-mock": { "type": "mock", "responses": { "default": { "statusCode": "200" } } },
         "components": { "schemas": { "Pet": { "type": "object", "properties": { "child": { "$ref": "#/components/schemas/Pet" } } } } },
     });
     let import = |document: &Value| {

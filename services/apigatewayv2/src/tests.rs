@@ -305,6 +305,18 @@ fn a_document_of_sam_is_imported_and_exported() {
     );
 }
 
+#[test]
+fn a_referenced_route_keeps_the_iam_authorization_that_exports_write() {
+    let cluster = Cluster::new();
+    let document = json!({
+        "openapi": "3.0.1", "paths": {"/a": {"$ref": "#/x-item"}},
+        "x-item": {"get": {"x-amazon-apigateway-auth": {"type": "AWS_IAM"}}},
+    });
+    let api = cluster.ok("ImportApi", json!({"Body": document.to_string()}));
+    let routes = cluster.ok("GetRoutes", json!({"ApiId": api["ApiId"]}));
+    assert_eq!(routes["Items"][0]["AuthorizationType"], "AWS_IAM");
+}
+
 /// AWS's quota of 300 routes must fit, although all routes are in one document, and a transaction
 /// contains that document twice.
 #[test]

@@ -2,6 +2,7 @@
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-export-api.html>
 
 use bytes::Bytes;
+use hearth_apigateway_shared::openapi::{operation_key, rewrite_refs};
 use hearth_kit::{Context, Error};
 use serde_json::{Map, Value, json};
 use time::OffsetDateTime;
@@ -79,12 +80,8 @@ impl OpenApiExporter<'_> {
         let Snapshot { api, definition } = self.snapshot;
         let mut paths = Map::new();
         for (path, name, method) in definition.methods() {
-            let key = match name.as_str() {
-                "ANY" => "x-amazon-apigateway-any-method".to_owned(),
-                name => name.to_ascii_lowercase(),
-            };
             let item = paths.entry(path).or_insert_with(|| json!({}));
-            item[key] = self.operation(method);
+            item[operation_key(name)] = self.operation(method);
         }
         let created = api
             .get("createdDate")
@@ -98,7 +95,7 @@ impl OpenApiExporter<'_> {
         }));
         let schemas = definition.models.iter().filter_map(|(name, model)| {
             let mut schema: Value = hearth_core::json::from_str(model.text("schema")?).ok()?;
-            self.rewrite_refs(&mut schema);
+            rewrite_refs(&mut schema, self.schemas_location());
             // The default models of every API are not exported.
             (model.text("description") != Some("This is a default error schema model")
                 && model.text("description") != Some("This is a default empty schema model"))
@@ -223,25 +220,6 @@ impl OpenApiExporter<'_> {
         match self.version {
             OpenApiVersion::Swagger => "#/definitions/",
             OpenApiVersion::OpenApi3 => "#/components/schemas/",
-        }
-    }
-
-    /// Rewrites model references as references within the document.
-    fn rewrite_refs(&self, schema: &mut Value) {
-        match schema {
-            Value::Object(members) => {
-                for (name, value) in members {
-                    match value {
-                        Value::String(to) if name == "$ref" => {
-                            let model = to.rsplit('/').next().unwrap_or_default();
-                            *to = format!("{}{model}", self.schemas_location());
-                        }
-                        other => self.rewrite_refs(other),
-                    }
-                }
-            }
-            Value::Array(all) => all.iter_mut().for_each(|one| self.rewrite_refs(one)),
-            _ => {}
         }
     }
 

@@ -1,5 +1,6 @@
 //! Imports an OpenAPI document's operations as methods.
 
+use hearth_apigateway_shared::openapi::{method_name, resolve};
 use hearth_kit::Error;
 use serde_json::{Map, Value, json};
 
@@ -10,18 +11,6 @@ use crate::errors::bad_request;
 use crate::integrations;
 
 const JSON: &str = "application/json";
-
-/// Converts a key of an OpenAPI path item to an HTTP method name. Returns `None` for keys that are
-/// not operations.
-fn method_name(key: &str) -> Option<String> {
-    match key {
-        "x-amazon-apigateway-any-method" => Some("ANY".to_owned()),
-        "get" | "put" | "post" | "delete" | "options" | "head" | "patch" => {
-            Some(key.to_ascii_uppercase())
-        }
-        _ => None,
-    }
-}
 
 impl OpenApiImporter<'_> {
     /// Creates the methods of a path.
@@ -52,6 +41,7 @@ impl OpenApiImporter<'_> {
             }
             self.method_responses(api, operation, &mut method, definition);
             if let Some(request) = operation.get("x-amazon-apigateway-integration") {
+                let request = resolve(self.document, request).map_err(bad_request)?;
                 let place = format!("'{}' and method '{name}'", definition.path(resource));
                 let integration = integration(request, &name, resource, &place, known);
                 integrations::check(&integration).map_err(|error| {

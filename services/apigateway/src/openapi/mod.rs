@@ -14,8 +14,9 @@ mod security;
 
 use std::collections::BTreeMap;
 
-use hearth_apigateway_shared::openapi::{disables_default_endpoint, endpoint_configuration};
-use hearth_core::bounded::yaml::{self, Dialect};
+use hearth_apigateway_shared::openapi::{
+    base_path, disables_default_endpoint, endpoint_configuration, parse, resolve,
+};
 use hearth_kit::{Context, Error};
 use serde_json::{Map, Value, json};
 
@@ -31,10 +32,7 @@ use crate::resources::RESOURCES_MAX;
 pub(crate) fn read(body: &[u8]) -> Result<Value, Error> {
     let invalid = || bad_request("Invalid OpenAPI input.");
     let text = std::str::from_utf8(body).map_err(|_| invalid())?;
-    let read = yaml::parse(text, Dialect::OpenApi)
-        .ok()
-        .map(|tree| tree.root);
-    read.filter(Value::is_object).ok_or_else(invalid)
+    parse(text).ok_or_else(invalid)
 }
 
 /// Returns the document of a request.
@@ -158,10 +156,11 @@ impl OpenApiImporter<'_> {
         self.authorizers(definition, &mut known);
         self.responses(definition);
         documentation::import(self.cx, definition, self.document, Some("/"));
-        let base = self.base_path();
+        let mode = self.parameters.get("basepath");
+        let base = base_path(self.document, mode.map_or("ignore", String::as_str));
         let paths = self.document["paths"].as_object();
         for (path, item) in paths.into_iter().flatten() {
-            let item = self.resolve_ref(item);
+            let item = resolve(self.document, item).map_err(bad_request)?;
             let resource = self.resource(definition, &format!("{base}{path}"))?;
             self.path_methods(id, &resource, item, definition, &mut known)?;
         }
@@ -169,11 +168,9 @@ impl OpenApiImporter<'_> {
     }
 
     /// Returns the part of the document that a value refers to by `$ref`, or the value itself.
+    /// A broken reference to a parameter, a body or a response describes nothing, and is ignored.
     pub(crate) fn resolve_ref<'a>(&'a self, value: &'a Value) -> &'a Value {
-        let path = value.get("$ref").and_then(Value::as_str);
-        let path = path.and_then(|path| path.strip_prefix('#'));
-        let found = path.and_then(|path| self.document.pointer(path));
-        found.unwrap_or(value)
+        resolve(self.document, value).unwrap_or(value)
     }
 
     fn settings(&self, id: &str, api: &mut Entity) -> Result<(), Error> {
@@ -276,37 +273,6 @@ impl OpenApiImporter<'_> {
                 "responseTemplates": of("responseTemplates"), "defaultResponse": false,
             });
             definition.responses.insert(kind.clone(), response.into());
-        }
-    }
-
-    /// Returns the prefix of all paths, which the parameter `basepath` chooses.
-    /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-import-api-basePath.html>
-    fn base_path(&self) -> String {
-        let mode = self
-            .parameters
-            .get("basepath")
-            .map_or("ignore", String::as_str);
-        let servers = self.document["servers"].as_array();
-        let of_server = |server: &Value| {
-            let variable = server["variables"]["basePath"]["default"].as_str();
-            let url = server["url"].as_str().unwrap_or_default();
-            let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-            let path = rest.find('/').map(|at| rest[at..].to_owned());
-            variable.map(str::to_owned).or(path)
-        };
-        let mut of_servers = servers.into_iter().flatten().filter_map(of_server);
-        let configured = self.document["basePath"].as_str().map(str::to_owned);
-        let base = configured.or_else(|| of_servers.next()).unwrap_or_default();
-        let base = base.trim_matches('/');
-        let base = match mode {
-            "prepend" => base,
-            "split" => base.split_once('/').map_or("", |(_, rest)| rest),
-            _ => "",
-        };
-        if base.is_empty() {
-            String::new()
-        } else {
-            format!("/{base}")
         }
     }
 

@@ -1,5 +1,6 @@
 //! Imports an OpenAPI document's schemas as models.
 
+use hearth_apigateway_shared::openapi::rewrite_refs;
 use serde_json::{Value, json};
 
 use super::OpenApiImporter;
@@ -28,7 +29,7 @@ impl OpenApiImporter<'_> {
             .and_then(|model| model.text("id"));
         let id = old.map_or_else(|| new_id(self.cx, 6), str::to_owned);
         let mut schema = schema.clone();
-        rewrite_refs(&mut schema, api);
+        rewrite_refs(&mut schema, &format!("{MODELS}/{api}/models/"));
         let model = json!({
             "id": id, "name": name, "contentType": "application/json",
             "description": schema["description"], "schema": schema.to_string(),
@@ -56,24 +57,5 @@ impl OpenApiImporter<'_> {
             }
             None => None,
         }
-    }
-}
-
-/// Replaces references within the document by the URLs of models.
-fn rewrite_refs(schema: &mut Value, api: &str) {
-    match schema {
-        Value::Object(members) => {
-            for (name, value) in members {
-                match value {
-                    Value::String(to) if name == "$ref" => {
-                        let model = to.rsplit('/').next().unwrap_or_default();
-                        *to = format!("{MODELS}/{api}/models/{model}");
-                    }
-                    other => rewrite_refs(other, api),
-                }
-            }
-        }
-        Value::Array(all) => all.iter_mut().for_each(|one| rewrite_refs(one, api)),
-        _ => {}
     }
 }

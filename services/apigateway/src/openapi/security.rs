@@ -1,5 +1,6 @@
 //! Imports an OpenAPI document's security schemes as authorizers.
 
+use hearth_apigateway_shared::openapi::{authorization_type, is_sigv4, security};
 use serde_json::{Value, json};
 
 use super::{ImportState, OpenApiImporter};
@@ -60,11 +61,7 @@ impl OpenApiImporter<'_> {
     ) {
         method.set("authorizationType", "NONE");
         method.set("apiKeyRequired", false);
-        let security = operation
-            .get("security")
-            .or_else(|| self.document.get("security"));
-        let all = security.and_then(Value::as_array).into_iter().flatten();
-        for (name, scopes) in all.filter_map(Value::as_object).flatten() {
+        for (name, scopes) in security(self.document, operation) {
             let scheme = &self.schemes()[name];
             if let Some(id) = known.authorizers.get(name) {
                 let authorizer = definition.authorizers.get(id);
@@ -82,10 +79,7 @@ impl OpenApiImporter<'_> {
                 if scopes.as_array().is_some_and(|scopes| !scopes.is_empty()) {
                     method.set("authorizationScopes", scopes.clone());
                 }
-            } else if scheme[AUTH_TYPE]
-                .as_str()
-                .is_some_and(|kind| kind.eq_ignore_ascii_case("awsSigv4"))
-            {
+            } else if is_sigv4(scheme) {
                 method.set("authorizationType", "AWS_IAM");
             } else if scheme["type"] == "apiKey" {
                 let header = scheme["name"].as_str().unwrap_or_default();
@@ -93,8 +87,7 @@ impl OpenApiImporter<'_> {
                 method.set("apiKeyRequired", is_key || method.is("apiKeyRequired"));
             }
         }
-        let configured = operation["x-amazon-apigateway-auth"]["type"].as_str();
-        let configured = configured.map(str::to_ascii_uppercase);
+        let configured = authorization_type(operation);
         if let Some(kind @ ("NONE" | "AWS_IAM")) = configured.as_deref() {
             method.set("authorizationType", kind);
             method.set("authorizerId", Value::Null);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use hearth_apigateway_shared::openapi::operation_key;
 use serde_json::{Map, Value, json};
 
 use super::{AUTHORIZER, CORS, INTEGRATION};
@@ -30,15 +31,11 @@ pub(super) fn document(api: &MemberMap, definition: &Definition, is_whole: bool)
     for (_, route) in definition.all(PartKind::Route) {
         let key = text(route, "RouteKey").unwrap_or_default();
         let (method, path) = key.split_once(' ').unwrap_or(("ANY", "/$default"));
-        let method = match method {
-            "ANY" => "x-amazon-apigateway-any-method".to_owned(),
-            method => method.to_ascii_lowercase(),
-        };
         let operation = operation(route, definition, is_whole);
         paths
             .entry(path.to_owned())
             .or_default()
-            .insert(method, operation);
+            .insert(operation_key(method), operation);
     }
     document["paths"] = json!(paths);
     let schemes: Map<_, _> = definition

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use hearth_apigateway_shared::openapi::disables_default_endpoint;
+use hearth_apigateway_shared::openapi::{
+    authorization_type, base_path, disables_default_endpoint, is_sigv4, method_name, resolve,
+    security,
+};
 use hearth_kit::Error;
 use serde_json::{Map, Value, json};
 
@@ -22,7 +25,7 @@ pub(super) struct ImportedApi {
 /// The security schemes of a document: the type of authorization, and the ID of the authorizer.
 type SecuritySchemes = BTreeMap<String, (&'static str, Option<String>)>;
 
-/// Reads a document. `base` says how to treat the server's base path: `ignore` or `prepend`.
+/// Reads a document. `base` says how to treat the server's base path: `ignore`, `prepend` or `split`.
 pub(super) fn read(
     document: &Value,
     base: &str,
@@ -42,12 +45,10 @@ pub(super) fn read(
         warnings: Vec::new(),
     };
     let schemes = authorizers(document, &mut imported, &mut id)?;
-    let prefix = match base {
-        "prepend" => base_path(document),
-        _ => String::new(),
-    };
+    let prefix = base_path(document, base);
     let paths = document["paths"].as_object().into_iter().flatten();
     for (path, operations) in paths {
+        let operations = resolve(document, operations).map_err(bad_request)?;
         for (method, operation) in operations.as_object().into_iter().flatten() {
             if let Some(key) = key(&prefix, path, method, operation) {
                 route(document, &schemes, key, operation, &mut imported, &mut id)?;
@@ -114,34 +115,14 @@ fn api(document: &Value) -> MemberMap {
     api
 }
 
-/// Returns the path of the first server, without a trailing slash.
-fn base_path(document: &Value) -> String {
-    let server = &document["servers"][0];
-    let url = server["url"].as_str().unwrap_or_default();
-    let path = url.split_once("://").map_or(url, |(_, rest)| {
-        rest.find('/').map_or("", |slash| &rest[slash..])
-    });
-    let base = server["variables"]["basePath"]["default"].as_str();
-    let base = base.unwrap_or_default().trim_matches('/');
-    path.replace("{basePath}", base)
-        .trim_end_matches('/')
-        .to_owned()
-}
-
 /// Returns the key of an operation's route. Returns `None` if this member of the path item is not
 /// an operation.
 fn key(prefix: &str, path: &str, method: &str, operation: &Value) -> Option<String> {
-    const METHODS: [&str; 7] = ["get", "put", "post", "delete", "options", "head", "patch"];
     let is_default = path.trim_start_matches('/') == "$default";
     if is_default || operation["isDefaultRoute"] == Value::Bool(true) {
         return operation.is_object().then(|| "$default".to_owned());
     }
-    let method = match method {
-        "x-amazon-apigateway-any-method" => "ANY".to_owned(),
-        method if METHODS.contains(&method) => method.to_ascii_uppercase(),
-        _ => return None,
-    };
-    Some(format!("{method} {prefix}{path}"))
+    Some(format!("{} {prefix}{path}", method_name(method)?))
 }
 
 /// Reads the security schemes, and adds their authorizers.
@@ -153,7 +134,7 @@ fn authorizers(
     let mut schemes = SecuritySchemes::new();
     let all = document["components"]["securitySchemes"].as_object();
     for (name, scheme) in all.into_iter().flatten() {
-        if scheme["x-amazon-apigateway-authtype"].as_str() == Some("awsSigv4") {
+        if is_sigv4(scheme) {
             schemes.insert(name.clone(), ("AWS_IAM", None));
             continue;
         }
@@ -216,12 +197,10 @@ fn route(
         imported.warnings.push(text);
     }
     part.insert("RouteKey".to_owned(), key.into());
-    let security = operation
-        .get("security")
-        .or_else(|| document.get("security"));
-    let security = security.and_then(Value::as_array).into_iter().flatten();
-    let mut security = security.filter_map(Value::as_object).flatten();
-    if let Some((name, scopes)) = security.find(|(name, _)| name.as_str() != "NONE") {
+    let scheme = security(document, operation).find(|(name, _)| name.as_str() != "NONE");
+    if authorization_type(operation).as_deref() == Some("AWS_IAM") {
+        part.insert("AuthorizationType".to_owned(), "AWS_IAM".into());
+    } else if let Some((name, scopes)) = scheme {
         let Some((kind, authorizer)) = schemes.get(name) else {
             // Fail the import, because ignoring an unknown security scheme would leave the route
             // open to all clients.
@@ -248,16 +227,10 @@ fn integration(
     imported: &mut ImportedApi,
     id: &mut impl FnMut() -> String,
 ) -> Result<Option<String>, Error> {
-    let Some(mut integration) = operation.get("x-amazon-apigateway-integration") else {
+    let Some(integration) = operation.get("x-amazon-apigateway-integration") else {
         return Ok(None);
     };
-    if let Some(place) = integration["$ref"].as_str() {
-        let found = place
-            .strip_prefix('#')
-            .and_then(|place| document.pointer(place));
-        let missing = || bad_request(format!("The reference {place} leads to nothing."));
-        integration = found.ok_or_else(missing)?;
-    }
+    let integration = resolve(document, integration).map_err(bad_request)?;
     let mut part = renamed(integration, &INTEGRATION);
     for member in ["ConnectionType", "IntegrationType"] {
         if let Some(Value::String(value)) = part.get_mut(member) {

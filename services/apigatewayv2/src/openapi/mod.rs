@@ -4,8 +4,8 @@
 mod export;
 mod import;
 
+use hearth_apigateway_shared::openapi::parse;
 use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
-use hearth_core::bounded::yaml::{self, Dialect};
 use hearth_kit::{Context, Error, HandlerFuture, StoredDocument, too_many_writers};
 use serde_json::{Value, json};
 
@@ -60,12 +60,8 @@ const INTEGRATION: [(&str, &str); 13] = [
 /// Returns the document in the body of a request, which is JSON or YAML.
 fn document(members: &MemberMap) -> Result<Value, Error> {
     let body = text(members, "Body").unwrap_or_default();
-    match yaml::parse(body, Dialect::OpenApi).map(|tree| tree.root) {
-        Ok(document @ Value::Object(_)) => Ok(document),
-        _ => Err(bad_request(
-            "Unable to parse API definition because of a malformed input.",
-        )),
-    }
+    parse(body)
+        .ok_or_else(|| bad_request("Unable to parse API definition because of a malformed input."))
 }
 
 /// Parses the API in a request's document.
