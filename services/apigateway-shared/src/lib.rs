@@ -5,12 +5,14 @@
 //!   actions of AWS services, [`web`] the web servers, and [`functions`] the functions.
 //! - [`roles`]: `iam:PassRole`, and the contexts of roles. [`authorization`]: clients' requests as
 //!   policies see them. [`domains`]: default endpoints, custom domains and their mappings.
+//! - [`access`]: the permissions for management operations.
 //! - [`authorizer`]: the results of Lambda authorizers, and their cache.
 //! - [`paths`]: path templates and their matching.
 //! - [`openapi`]: the extensions that documents of both versions have.
 //! - [`jwt`]: client tokens. [`deflate`]: the compression of stored definitions.
 //! - [`access_log`]: delivery of access logs to log groups. [`metrics`]: CloudWatch metrics.
 
+pub mod access;
 pub mod access_log;
 pub mod authorization;
 pub mod authorizer;

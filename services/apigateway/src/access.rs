@@ -1,54 +1,9 @@
-//! The permissions for operations. IAM's actions are the HTTP methods, and the resources are the
-//! paths: `apigateway:GET` on `arn:aws:apigateway:us-east-1::/restapis/abc/resources`.
-//! <https://docs.aws.amazon.com/service-authorization/latest/reference/list_amazonapigatewaymanagement.html>
+//! The tags that policies see. `hearth_apigateway_shared::access` checks the permissions.
 
-use hearth_aws_protocol::model::{Operation, Segment};
-use hearth_aws_protocol::shape::{Location, Shape};
 use hearth_core::Arn;
-use hearth_kit::{AuthorizeFuture, Context, InputMembers, TagsFuture};
-use serde_json::Value;
+use hearth_kit::{Context, TagsFuture};
 
 use crate::documents::{ApiKey, Domain, RestApi, Stage, UsagePlan};
-
-/// Checks that the caller may run an operation.
-pub(crate) fn authorize<'a>(
-    cx: &'a Context,
-    operation: &'static Operation,
-    members: &'a InputMembers,
-) -> AuthorizeFuture<'a> {
-    Box::pin(async move {
-        if cx.caller.is_root() {
-            return Ok(());
-        }
-        let resource = format!(
-            "arn:aws:apigateway:{}::{}",
-            cx.region,
-            path(operation, members)
-        );
-        cx.permissions
-            .check(&format!("apigateway:{}", operation.method), &resource)
-    })
-}
-
-/// Returns an operation's URI path, with its placeholders replaced by the request's values.
-fn path(operation: &Operation, members: &InputMembers) -> String {
-    let mut path = String::new();
-    for segment in operation.segments {
-        path.push('/');
-        match segment {
-            Segment::Literal(text) => path.push_str(text),
-            Segment::Label(label) | Segment::Greedy(label) => {
-                let all = operation.input.map(Shape::members).unwrap_or_default();
-                let named = all
-                    .iter()
-                    .find(|member| member.location == Location::Uri(label));
-                let value = named.and_then(|member| members.named.get(member.name));
-                path.push_str(value.and_then(Value::as_str).unwrap_or_default());
-            }
-        }
-    }
-    path
-}
 
 /// Returns the tags of a resource. The parts of an API inherit its tags, and a stage adds its own.
 pub(crate) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
@@ -77,16 +32,18 @@ pub(crate) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
 
 #[cfg(test)]
 mod tests {
+    use hearth_apigateway_shared::access::path;
+    use hearth_kit::InputMembers;
     use serde_json::json;
 
-    use super::*;
     use crate::MODEL;
 
     #[test]
     fn a_resource_is_the_path_of_its_operation() {
-        let members = json!({ "restApiId": "abc", "resourceId": "def", "httpMethod": "GET" });
+        let members = json!({ "restApiId": "abc", "resourceId": "def", "httpMethod": "GET", "domainName": "A.b" });
         let members = InputMembers::from(members.as_object().unwrap().clone());
         for (operation, expected) in [
+            ("GetDomainName", "/domainnames/a.b"),
             ("GetRestApis", "/restapis"),
             ("PutMethod", "/restapis/abc/resources/def/methods/GET"),
         ] {

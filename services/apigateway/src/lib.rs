@@ -54,7 +54,7 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 pub fn service() -> Service {
     let service = Service::new(&MODEL, |_, _, _| Vec::new())
         .with_provider(&cloudformation::PROVIDER)
-        .with_authorizer(access::authorize)
+        .with_authorizer(hearth_apigateway_shared::access::authorize)
         .with_resource_tags(access::tags)
         .with_validator(validate)
         .with_frontend(frontend::http_frontend())

@@ -36,9 +36,9 @@ static MODEL: LazyLock<Model> = LazyLock::new(|| Model::read(include_str!("../mo
 
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
-    let service = Service::new(&MODEL, access::resources)
+    let service = Service::new(&MODEL, |_, _, _| Vec::new())
         .with_provider(&cloudformation::PROVIDER)
-        .with_authorizer(access::authorize)
+        .with_authorizer(hearth_apigateway_shared::access::authorize)
         .with_resource_tags(access::tags)
         .with_watched::<documents::Api>()
         .with_watched::<documents::Stage>()
