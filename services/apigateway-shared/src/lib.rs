@@ -1,6 +1,7 @@
 //! The parts that REST, HTTP and WebSocket APIs share.
 //!
-//! - [`vtl`]: mapping templates. [`mapping`]: parameter mappings.
+//! - [`vtl`]: mapping templates. [`mapping`]: parameter mappings. [`integration`]: the selection
+//!   of templates and responses.
 //! - [`endpoint`]: requests to integration endpoints, and their responses. [`services`] has the
 //!   actions of AWS services, [`web`] the web servers, and [`functions`] the functions.
 //! - [`roles`]: `iam:PassRole`, and the contexts of roles. [`authorization`]: clients' requests as
@@ -20,6 +21,7 @@ pub mod deflate;
 pub mod domains;
 pub mod endpoint;
 pub mod functions;
+pub mod integration;
 pub mod jwt;
 pub mod mapping;
 pub mod metrics;

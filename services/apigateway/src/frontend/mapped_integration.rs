@@ -7,10 +7,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hearth_apigateway_shared::endpoint::{EndpointRequest, EndpointResponse};
-use hearth_apigateway_shared::functions::{FunctionTarget, function_arn_from_uri};
+use hearth_apigateway_shared::functions::function_arn_from_uri;
+use hearth_apigateway_shared::integration::{call_aws, needs_template, select_response};
 use hearth_apigateway_shared::mapping::{MappingInput, ParameterLocation, expand_stage_variables};
 use hearth_apigateway_shared::vtl::{self, Overrides, Template};
-use hearth_apigateway_shared::{services, web};
+use hearth_apigateway_shared::web;
 use hearth_aws_protocol::proxy::reply::remapped_header_name;
 use hearth_kit::CallError;
 use http::header::{
@@ -22,7 +23,7 @@ use serde_json::Map;
 
 use super::exchange::Exchange;
 use super::integrate::{add_trace, set, with_role};
-use super::program::{CompiledIntegrationResponse, Integration};
+use super::program::Integration;
 use super::rejection::GatewayRejection;
 use super::routes::Route;
 use super::{compression, event};
@@ -76,21 +77,9 @@ async fn service(
     let role = integration.credentials.as_deref();
     let cx = role.map(|role| with_role(exchange, role)).transpose();
     let cx = cx.map_err(broken)?;
-    let Some(function) = function_arn_from_uri(&sent.uri) else {
-        let result = services::call_service(
-            &cx.ok_or_else(|| GatewayRejection::configuration_error(500))?,
-            &sent,
-        )
-        .await;
-        return result.ok_or_else(|| GatewayRejection::configuration_error(500));
-    };
     let source = exchange.arn_of(exchange.method(), &route.resource.path);
-    let target = FunctionTarget {
-        arn: function,
-        role: cx.as_ref(),
-        source_arn: &source,
-    };
-    target.send(exchange.cx, &sent).await.map_err(broken)
+    let received = call_aws(exchange.cx, cx.as_ref(), &source, &sent).await;
+    received.ok_or_else(|| GatewayRejection::configuration_error(500))
 }
 
 /// Sends a request to a web server.
@@ -164,13 +153,10 @@ fn template<'a>(
             .as_ref()
             .map(Some)
             .ok_or_else(|| GatewayRejection::configuration_error(500)),
-        None => match integration.passthrough.as_str() {
-            "NEVER" => Err(GatewayRejection::unsupported_type()),
-            "WHEN_NO_TEMPLATES" if !templates.is_empty() => {
-                Err(GatewayRejection::unsupported_type())
-            }
-            _ => Ok(None),
-        },
+        None if needs_template(&integration.passthrough, templates) => {
+            Err(GatewayRejection::unsupported_type())
+        }
+        None => Ok(None),
     }
 }
 
@@ -308,26 +294,6 @@ fn override_headers(headers: &mut HeaderMap, values: Vec<(String, Vec<String>)>)
     }
 }
 
-/// Selects the integration response for an endpoint's response: the first with a pattern that
-/// matches, or the one without a pattern. `None` also if the text is too long for a pattern.
-fn choose<'a>(
-    responses: &'a [CompiledIntegrationResponse],
-    received: &EndpointResponse,
-) -> Option<&'a CompiledIntegrationResponse> {
-    let status = received.status.to_string();
-    let text = received.selected_by.as_deref().unwrap_or(&status);
-    for response in responses {
-        // If a regex search exceeds its limit, return `None` instead of falling back to the default
-        // response, which usually reports success.
-        if let Some(pattern) = &response.pattern
-            && pattern.is_match(text).ok()?
-        {
-            return Some(response);
-        }
-    }
-    responses.iter().find(|mapped| mapped.pattern.is_none())
-}
-
 /// Maps an endpoint's response.
 fn respond(
     exchange: &Exchange<'_>,
@@ -336,8 +302,13 @@ fn respond(
     overrides: &Overrides,
     received: &EndpointResponse,
 ) -> Result<Response<Bytes>, GatewayRejection> {
-    let mapped = choose(&integration.responses, received)
-        .ok_or_else(|| GatewayRejection::configuration_error(500))?;
+    let code = received.status.to_string();
+    let selector = received.selected_by.as_deref().unwrap_or(&code);
+    let Ok(Some(mapped)) =
+        select_response(&integration.responses, |one| one.pattern.as_ref(), selector)
+    else {
+        return Err(GatewayRejection::configuration_error(500));
+    };
     let accept = exchange.header(&ACCEPT);
     let types = &exchange.program.binary;
     let of_endpoint = received

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use hearth_apigateway_shared::integration::{Templates, selection_pattern, templates};
 use hearth_apigateway_shared::mapping::Mapping;
-use hearth_apigateway_shared::vtl::Template;
 use hearth_core::bounded::java::JavaRegex;
-use hearth_core::bounded::regex;
 use hearth_core::policy::Policy;
 use serde_json::{Map, Value};
 
@@ -92,9 +91,6 @@ pub(super) struct CompiledIntegrationResponse {
     pub(super) templates: Templates,
     pub(super) content_handling: Option<String>,
 }
-
-/// Mapping templates by content type. `None`: the template cannot be parsed, and its requests fail.
-pub(super) type Templates = BTreeMap<String, Option<Template>>;
 
 impl CompiledApi {
     /// Compiles a deployment's snapshot.
@@ -192,10 +188,6 @@ impl CompiledIntegrationResponse {
     }
 }
 
-fn selection_pattern(pattern: &str) -> Result<JavaRegex, regex::Error> {
-    JavaRegex::whole(&format!("(?s){pattern}"))
-}
-
 /// Checks that all patterns and models of an API can be compiled.
 ///
 /// # Errors
@@ -259,12 +251,4 @@ fn cache_keys(shown: &Entity) -> Vec<Mapping> {
         (format!("integration.request.header.{number}"), from.into())
     });
     Mapping::all(Some(&named.collect()))
-}
-
-fn templates(shown: Option<&Map<String, Value>>) -> Templates {
-    let templates = shown.into_iter().flatten();
-    let templates = templates.filter_map(|(kind, text)| Some((kind.clone(), text.as_str()?)));
-    templates
-        .map(|(kind, text)| (kind, Template::parse(text).ok()))
-        .collect()
 }

@@ -1,18 +1,18 @@
 //! Integrations that map messages and responses by templates: `AWS`, `HTTP` and `MOCK`. Source:
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/apigateway-websocket-api-data-mapping.html>
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use hearth_apigateway_shared::endpoint::{EndpointRequest, EndpointResponse};
-use hearth_apigateway_shared::functions::{FunctionTarget, function_arn_from_uri};
+use hearth_apigateway_shared::integration::{
+    Templates, call_aws, needs_template, select_response, selection_pattern, templates,
+};
 use hearth_apigateway_shared::mapping::{Mapping, MappingInput, ParameterLocation};
 use hearth_apigateway_shared::roles::assume_role;
 use hearth_apigateway_shared::vtl::{self, Template};
-use hearth_apigateway_shared::{services, web};
+use hearth_apigateway_shared::web;
 use hearth_aws_protocol::proxy::reply::ProxyResponse;
 use hearth_core::bounded::java::JavaRegex;
-use hearth_core::bounded::{LimitExceeded, regex};
+use hearth_core::bounded::regex;
 use hearth_kit::Context;
 use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
@@ -40,9 +40,7 @@ pub(crate) struct IntegrationMappings {
 #[derive(Debug, Default)]
 struct TemplateSelection {
     selection: String,
-    /// The parsed templates by key. `None` marks a template that cannot be parsed, so messages that
-    /// select it fail.
-    all: BTreeMap<String, Option<Template>>,
+    all: Templates,
 }
 
 /// An integration response.
@@ -55,14 +53,9 @@ struct ResponseMapping {
 
 impl TemplateSelection {
     fn new(part: &MemberMap, name: &str) -> Self {
-        let templates = part.get(name).and_then(Value::as_object);
-        let templates = templates.into_iter().flatten();
-        let templates = templates.filter_map(|(key, text)| Some((key.clone(), text.as_str()?)));
         Self {
             selection: string(part, "TemplateSelectionExpression"),
-            all: templates
-                .map(|(key, text)| (key, Template::parse(text).ok()))
-                .collect(),
+            all: templates(part.get(name).and_then(Value::as_object)),
         }
     }
 
@@ -98,7 +91,7 @@ impl ResponseMapping {
         // "/4\d\d/" is a regular expression, and other keys are literal.
         let inner = key.strip_prefix('/').and_then(|key| key.strip_suffix('/'));
         let pattern = match inner {
-            Some(pattern) => Some(JavaRegex::whole(&format!("(?s){pattern}")).ok()?),
+            Some(pattern) => Some(selection_pattern(pattern).ok()?),
             None if key == DEFAULT => None,
             None => Some(JavaRegex::whole(&regex::escape(key)).ok()?),
         };
@@ -126,19 +119,6 @@ impl IntegrationMappings {
             selection: string(part, "IntegrationResponseSelectionExpression"),
             responses: responses.filter_map(ResponseMapping::new).collect(),
         }))
-    }
-
-    /// Returns the response for a selection value, or an error if the text is too long for a
-    /// pattern.
-    fn response(&self, text: &str) -> Result<Option<&ResponseMapping>, LimitExceeded> {
-        for response in &self.responses {
-            if let Some(pattern) = &response.pattern
-                && pattern.is_match(text)?
-            {
-                return Ok(Some(response));
-            }
-        }
-        Ok(self.responses.iter().find(|one| one.pattern.is_none()))
     }
 }
 
@@ -217,9 +197,9 @@ impl Message<'_> {
                 Some(_) => None,
             }
         };
-        let response = mapped
-            .response(&evaluate_selection(&mapped.selection, variable)?)
-            .ok()?;
+        let selector = evaluate_selection(&mapped.selection, variable)?;
+        let response =
+            select_response(&mapped.responses, |one| one.pattern.as_ref(), &selector).ok()?;
         let template = response.and_then(|response| response.templates.select(variable));
         let body = match template {
             Some(template) => {
@@ -239,14 +219,11 @@ impl Message<'_> {
         uri: String,
         mapped: &IntegrationMappings,
     ) -> Option<EndpointResponse> {
-        let templates = &mapped.templates;
-        let template = templates.select(|name| self.variable(name));
-        let body = match (template, mapped.passthrough.as_str()) {
-            (Some(template), _) => self.render(template.as_ref()?, self.body())?,
-            (None, "NEVER") => return None,
-            (None, "WHEN_NO_TEMPLATES") if !templates.all.is_empty() => return None,
-            (None, _) if integration.kind == "MOCK" => Bytes::from_static(br#"{"statusCode":200}"#),
-            (None, _) => self.body().to_owned().into(),
+        let body = match mapped.templates.select(|name| self.variable(name)) {
+            Some(template) => self.render(template.as_ref()?, self.body())?,
+            None if needs_template(&mapped.passthrough, &mapped.templates.all) => return None,
+            None if integration.kind == "MOCK" => Bytes::from_static(br#"{"statusCode":200}"#),
+            None => self.body().to_owned().into(),
         };
         if integration.kind == "MOCK" {
             return EndpointResponse::mock(&body);
@@ -262,17 +239,7 @@ impl Message<'_> {
             .map(|role| assume_role(self.cx, role))
             .transpose()
             .ok()?;
-        match function_arn_from_uri(&sent.uri) {
-            Some(function) => {
-                let target = FunctionTarget {
-                    arn: function,
-                    role: role.as_ref(),
-                    source_arn: &self.source_arn,
-                };
-                target.send(self.cx, &sent).await.ok()
-            }
-            None => services::call_service(&role?, &sent).await,
-        }
+        call_aws(self.cx, role.as_ref(), &self.source_arn, &sent).await
     }
 
     /// Builds the request to an endpoint. `None` if the body is too large for the mappings.
