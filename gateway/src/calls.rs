@@ -125,12 +125,8 @@ async fn forward(
         }
         let address = s3::S3Target::from_request(&parts, None)?;
         let address = Box::pin(buckets::authorize(app, cx, address, &mut parts)).await?;
-        let app = app.me.upgrade();
-        let app = app.ok_or_else(|| {
-            CallError::new("ServiceUnavailable", "The gateway is shutting down.", 503)
-        })?;
         let request = Request::from_parts(parts, Body::from(body));
-        Box::pin(buckets::send(&app, cx, &address, request)).await?
+        Box::pin(buckets::send(app, cx, &address, request)).await?
     } else {
         Box::pin(json::send(app, cx, service, parts, body)).await?
     };

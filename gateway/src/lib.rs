@@ -9,14 +9,13 @@
 mod account_deletion;
 mod app;
 mod auth;
-mod buckets;
 mod calls;
 mod development;
 mod endpoint;
 mod grpc;
 mod http;
 mod iam;
-mod proxy;
+mod proxy_host;
 
 mod options;
 mod platform;
@@ -62,6 +61,7 @@ use hearth_node::shutdown::Shutdown;
 use hearth_node::tls::{NodeRole, Tls, TlsError};
 use hearth_organizations::ManagementAccount;
 use hearth_routing::{BlobClient, Dialer, DrainHandle, Routing, RoutingConfig};
+use hearth_storage_proxy::{self as proxy, buckets};
 pub use services::check_template;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -75,7 +75,7 @@ use crate::http::discovery::Discovery;
 use crate::http::metrics::Metrics;
 use crate::iam::Iam;
 pub use crate::options::{Auth, DnsOptions, IamOptions, Options, OptionsError};
-pub use crate::proxy::keys::EMBEDDED_ACCESS_KEY_ID;
+pub use crate::proxy_host::EMBEDDED_ACCESS_KEY_ID;
 pub use crate::storage::{STORAGE_NODE_SIGNING_KEY, StorageOptions};
 
 /// The extra time that tasks get after the grace period for requests in flight.

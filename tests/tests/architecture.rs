@@ -48,6 +48,7 @@ mod architecture {
     /// - services that encrypt secrets;
     /// - KMS and Cognito, which generate keys on blocking threads;
     /// - services that write trace segments;
+    /// - the proxy for storage servers, which streams bodies within the gateway's limits;
     /// - the two versions of API Gateway;
     /// - Pipes, which uses Lambda's event sources and the targets of event buses.
     const MAY_ALSO: &[(&str, &str)] = &[
@@ -71,6 +72,10 @@ mod architecture {
         ("services/organizations", "iam node"),
         ("services/pipes", "events lambda"),
         ("services/sns", "traces"),
+        (
+            "services/storage-proxy",
+            "aws-client kms node routing s3events",
+        ),
         ("services/sts", "iam node"),
         ("services/xray", "logs records traces"),
     ];

@@ -32,7 +32,7 @@ mod untrusted_input {
     const UNALLOCATED: [&str; 2] = ["IgnoredAny>", "RawValue>"];
 
     /// The files that may call the libraries, each with the reason.
-    const EXEMPT: [(&str, &str); 13] = [
+    const EXEMPT: [(&str, &str); 19] = [
         ("crates/aws-protocol/src/model/read.rs", "AWS's models"),
         (
             "crates/aws-protocol/src/pattern.rs",
@@ -45,9 +45,27 @@ mod untrusted_input {
         ("crates/aws-protocol/src/wire.rs", "the output of a handler"),
         ("crates/core/src/logs/level.rs", "one member"),
         ("crates/core/src/messages/index.rs", "a stored record"),
+        ("services/lambda/src/mapping/delivery.rs", "raw values"),
+        (
+            "services/lambda/src/mapping/stream/outcome.rs",
+            "a raw value",
+        ),
+        (
+            "services/lambda/src/mapping/stream/record.rs",
+            "the key and the position of a change",
+        ),
+        ("services/pipes/src/events.rs", "raw values"),
         (
             "services/lambda/src/mapping/stream/tumbling.rs",
             "a raw value",
+        ),
+        (
+            "services/storage-proxy/src/document.rs",
+            "a parser with its own limits",
+        ),
+        (
+            "services/storage-proxy/src/namespace.rs",
+            "a server's response, within the memory budget",
         ),
         ("crates/core/src/policy/keys.rs", "AWS's actions"),
         ("crates/core/src/store/document.rs", "a stored document"),

@@ -182,7 +182,7 @@ pub(super) async fn handle(
                 begin_json_call(audit, &signer, &parts, &sent);
                 let mut cx = platform::context(app, &signer.caller, RequestInfo::default());
                 audit.observe(app, &mut cx, &parts);
-                let reply = json::send(app, &cx, service, parts, sent).await;
+                let reply = json::send(&**app, &cx, service, parts, sent).await;
                 reply.map_err(|error| reject(error, false))
             }
             Err(reject) => Err(reject),
@@ -283,12 +283,12 @@ async fn forward_s3_request(
         is_authorized: authorized
             .as_ref()
             .filter(|_| has_body)
-            .map(|(_, target)| target.validity(app)),
+            .map(|(_, target)| target.validity(Arc::<App>::clone(app))),
     };
     let request = Request::from_parts(parts, Body::wrap(passed));
     let reply = match authorized {
-        Some((cx, address)) => Box::pin(buckets::send(app, &cx, &address, request)).await,
-        None => proxy::forward(app, Service::S3, request).await,
+        Some((cx, address)) => Box::pin(buckets::send(&**app, &cx, &address, request)).await,
+        None => proxy::forward(&**app, Service::S3, request).await,
     };
     reply.map_err(|error| reject(error, !is_read.load(Ordering::Relaxed)))
 }
@@ -315,7 +315,7 @@ async fn prepare(
             bucket: &address.bucket,
         };
         let cx = visitor.context(app, request).await?;
-        let address = buckets::authorize(app, &cx, address, parts).await?;
+        let address = buckets::authorize(&**app, &cx, address, parts).await?;
         client.admit(app, cx.account())?;
         return Ok((
             StreamedBody::Plain(UNSIGNED_PAYLOAD.to_owned()),
@@ -348,11 +348,13 @@ async fn prepare(
         if let Some(call) = audit.call.as_mut().filter(|_| !address.bucket.is_empty()) {
             call.parameters = serde_json::json!({ "bucketName": address.bucket });
             if !address.creates_bucket(&parts.method) {
-                call.bucket_owner = proxy::bucket_owners::find(app, &address.bucket).await.ok();
+                call.bucket_owner = proxy::bucket_owners::find(&**app, &address.bucket)
+                    .await
+                    .ok();
             }
         }
     }
-    let address = buckets::authorize(app, &cx, address, parts).await?;
+    let address = buckets::authorize(&**app, &cx, address, parts).await?;
     Ok((streamed, Some((cx, address))))
 }
 

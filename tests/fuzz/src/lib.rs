@@ -18,9 +18,9 @@
 mod calculate;
 #[path = "../../../services/cloudformation/src/cidr.rs"]
 mod cidr;
-#[path = "../../../gateway/src/proxy/document.rs"]
+#[path = "../../../services/storage-proxy/src/document.rs"]
 mod document;
-#[path = "../../../gateway/src/proxy/expression.rs"]
+#[path = "../../../services/storage-proxy/src/expression.rs"]
 mod expression;
 #[path = "../../../services/cloudformation/src/foreach.rs"]
 mod foreach;
@@ -32,7 +32,7 @@ mod insights;
 mod limits;
 #[path = "../../../services/cloudwatch/src/math.rs"]
 mod math;
-#[path = "../../../gateway/src/proxy/partiql.rs"]
+#[path = "../../../services/storage-proxy/src/partiql.rs"]
 mod partiql;
 mod targets;
 #[path = "../../../services/apigateway-shared/src/vtl/mod.rs"]

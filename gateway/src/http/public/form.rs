@@ -113,7 +113,7 @@ impl FormRequest<'_> {
             query: "",
             headers: fields.headers()?,
         };
-        request.authorize(app, &cx).await?;
+        request.authorize(&**app, &cx).await?;
         *field_memory.lock().unwrap_or_else(PoisonError::into_inner) = None;
         let file = FileReader {
             field: file,
@@ -207,9 +207,13 @@ impl FormRequest<'_> {
             query: "",
             headers,
         };
-        let response = proxy::forward(self.app, Service::S3, request.with_body(Bytes::new()).ok()?)
-            .await
-            .ok()?;
+        let response = proxy::forward(
+            &**self.app,
+            Service::S3,
+            request.with_body(Bytes::new()).ok()?,
+        )
+        .await
+        .ok()?;
         let cors = response
             .headers()
             .iter()
@@ -330,11 +334,11 @@ impl Upload<'_> {
     async fn store(&self, mut file: FileReader<'_, '_>) -> Result<Response<Body>, ApiError> {
         let first = file.next_part().await?;
         if file.is_complete {
-            return self.request.send(self.app, self.cx, first).await;
+            return self.request.send(&**self.app, self.cx, first).await;
         }
         let created = self
             .request(Method::POST, "uploads")
-            .send(self.app, self.cx, Bytes::new())
+            .send(&**self.app, self.cx, Bytes::new())
             .await?;
         if !created.status().is_success() {
             return Ok(created);
@@ -383,7 +387,7 @@ impl Upload<'_> {
         }
         let completed = self
             .request(Method::POST, upload)
-            .send(self.app, self.cx, parts.document().into())
+            .send(&**self.app, self.cx, parts.document().into())
             .await?;
         let (mut head, body) = completed.into_parts();
         let body = buckets::read_document(body).await?;
@@ -415,6 +419,6 @@ impl Upload<'_> {
         request.headers = headers
             .map(|(name, value)| (name.clone(), value.clone()))
             .collect();
-        proxy::forward(self.app, Service::S3, request.with_body(body)?).await
+        proxy::forward(&**self.app, Service::S3, request.with_body(body)?).await
     }
 }

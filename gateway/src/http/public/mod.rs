@@ -53,7 +53,7 @@ impl AnonymousClient<'_> {
         app: &Arc<App>,
         request: RequestInfo,
     ) -> Result<Context, ApiError> {
-        let mut caller = Caller::anonymous(bucket_owners::find(app, self.bucket).await?);
+        let mut caller = Caller::anonymous(bucket_owners::find(&**app, self.bucket).await?);
         caller.source = Some(self.source);
         let mut cx = platform::context(app, &caller, request);
         hearth_s3events::policy_of(&cx, self.bucket)

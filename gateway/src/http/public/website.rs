@@ -41,7 +41,7 @@ pub(in crate::http) async fn serve(
             let text = "The specified method is not allowed against this resource.";
             return Err(ApiError::new(ErrorCode::new("MethodNotAllowed", 405), text));
         }
-        let document = lookup::s3_document(app, &format!("/{}?website", address.bucket)).await?;
+        let document = lookup::s3_document(&**app, &format!("/{}?website", address.bucket)).await?;
         let document = document
             .filter(|document| !document.children.is_empty())
             .ok_or_else(|| {
@@ -138,7 +138,7 @@ impl WebsiteRequest<'_> {
             query: "",
             headers,
         };
-        let response = request.send(self.app, cx, bytes::Bytes::new()).await?;
+        let response = request.send(&**self.app, cx, bytes::Bytes::new()).await?;
         match response.status() {
             StatusCode::NOT_FOUND => Err(missing()),
             _ => Ok(response),

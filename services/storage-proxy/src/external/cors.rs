@@ -9,7 +9,7 @@ use http::{HeaderMap, Response};
 
 use super::error;
 use super::kinds::require;
-use crate::proxy::xml::Element;
+use crate::xml::Element;
 
 const RULES_MAX: usize = 100;
 const METHODS: [&str; 5] = ["DELETE", "GET", "HEAD", "POST", "PUT"];

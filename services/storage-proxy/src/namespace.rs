@@ -23,7 +23,7 @@ use super::document::{Json, invalid};
 use super::json::{Encoding, JsonCall, offload_if_large};
 use super::resource::Resource;
 use super::{RequiredPermission, partiql};
-use crate::app::App;
+use crate::ProxyHost;
 
 /// The largest response with names: 16 MB of items, with some headroom.
 const RESPONSE_MAX_BYTES: usize = 32 << 20;
@@ -62,8 +62,8 @@ fn other_account() -> ApiError {
 }
 
 /// Whether the cluster may have other accounts than the management account.
-pub(super) fn has_members(app: &App) -> bool {
-    let mirror = &app.services.mirror;
+pub(super) fn has_members(app: &dyn ProxyHost) -> bool {
+    let mirror = app.mirror();
     !mirror.is_complete() || !mirror.all_accounts_documents::<AccountRecord>().is_empty()
 }
 
@@ -79,7 +79,7 @@ pub(super) fn check_unparsed(call: &JsonCall) -> Result<(), ApiError> {
 /// Returns the account whose tables or stream a request names by their ARNs, unless it is the
 /// caller's. A request to Kinesis may have the name of its only stream besides the ARN.
 pub(super) fn foreign_owner(
-    app: &App,
+    app: &dyn ProxyHost,
     cx: &Context,
     service: Service,
     needed: &[RequiredPermission],
@@ -91,12 +91,7 @@ pub(super) fn foreign_owner(
         Service::DynamoDb => needed.iter().all(|one| named(one).as_ref() == Some(&owner)),
         _ => false,
     };
-    (has_all
-        && app
-            .services
-            .mirror
-            .are_separate_accounts(cx.account(), &owner))
-    .then_some(owner)
+    (has_all && app.mirror().are_separate_accounts(cx.account(), &owner)).then_some(owner)
 }
 
 /// The ARNs by which a batch names its tables, by the tables' names.
@@ -124,15 +119,15 @@ pub(super) fn take_batch_arns(call: &mut JsonCall) -> Result<BatchArns, ApiError
 
 /// The names of one account.
 pub(super) struct Namespace<'a> {
-    pub(super) app: &'a App,
+    pub(super) app: &'a dyn ProxyHost,
     pub(super) cx: &'a Context,
     /// The prefix of the names on the server. It is empty for the management account.
     pub(super) prefix: String,
 }
 
 impl<'a> Namespace<'a> {
-    pub(super) fn new(app: &'a App, cx: &'a Context) -> Self {
-        let is_member = cx.account() != app.auth.root();
+    pub(super) fn new(app: &'a dyn ProxyHost, cx: &'a Context) -> Self {
+        let is_member = cx.account() != app.management_account();
         let prefix = is_member.then(|| storage_prefix(cx.account().as_str()));
         Self {
             app,
@@ -153,7 +148,7 @@ impl<'a> Namespace<'a> {
         let named = named.filter(|named| *named != self.cx.account().as_str());
         // The management account gets ARNs with any account that the server chooses.
         let is_foreign = named.is_some_and(|named| {
-            let mirror = &self.app.services.mirror;
+            let mirror = self.app.mirror();
             !self.prefix.is_empty() || named.parse().is_ok_and(|id| mirror.account(&id).is_some())
         });
         if is_foreign || has_storage_prefix(name) {
@@ -178,7 +173,7 @@ impl<'a> Namespace<'a> {
         if !name.starts_with("arn:") {
             return Ok(format!("{}{name}", self.prefix).into());
         }
-        let services = &self.app.lambda.events.services;
+        let services = self.app.servers();
         let arn = services.server_arn(self.cx.account().as_str(), name).await;
         Ok(arn
             .map_err(|error| ApiError::service_unavailable(error.to_string()))?
@@ -278,7 +273,7 @@ impl<'a> Namespace<'a> {
         if !String::from_utf8_lossy(&body).contains(&self.prefix) {
             return Ok(Response::from_parts(head, Body::from(body)));
         }
-        let _memory = self.app.admission.body_memory.hold(4 * body.len());
+        let _memory = self.app.hold_memory(4 * body.len());
         let names = ClientNames {
             batch_arns,
             ..self.client_names()

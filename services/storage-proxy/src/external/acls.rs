@@ -11,7 +11,7 @@ use http::{HeaderMap, Method};
 use super::kinds::{self, OWNERSHIP_HEADER};
 use super::{Bucket, error, header};
 use crate::buckets::read_request_document;
-use crate::proxy::xml::Element;
+use crate::xml::Element;
 
 /// The widest access that an ACL grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

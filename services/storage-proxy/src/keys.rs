@@ -15,10 +15,7 @@ use super::json::JsonCall;
 use super::resource::Resource;
 use super::s3::{Object, S3Target};
 use super::{RequiredPermission, lookup};
-use crate::app::App;
-
-/// The id of the access key with which gateways sign requests to embedded storage.
-pub const EMBEDDED_ACCESS_KEY_ID: &str = "hearth-up";
+use crate::ProxyHost;
 
 const ALGORITHM: &str = "x-amz-server-side-encryption";
 const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
@@ -27,17 +24,6 @@ const CUSTOMER_ALGORITHM: &str = "x-amz-server-side-encryption-customer-algorith
 /// The prefixes of the DynamoDB actions that read or write items, in addition to the actions whose
 /// names end with `Item`.
 const OF_ITEMS: [&str; 3] = ["dynamodb:PartiQL", "dynamodb:Query", "dynamodb:Scan"];
-
-pub(super) fn is_embedded(app: &App, service: Service) -> bool {
-    let all = &app.options.endpoints;
-    let endpoint = match service {
-        Service::S3 => &all.s3,
-        Service::DynamoDb => &all.dynamodb,
-        Service::Kinesis => &all.kinesis,
-        _ => return false,
-    };
-    endpoint.access_key_id == EMBEDDED_ACCESS_KEY_ID
-}
 
 /// Converts a KMS error to the service's error.
 fn error(service: Service, failure: CallError) -> ApiError {
@@ -73,7 +59,11 @@ async fn resolve(cx: &Context, service: Service, name: &str) -> Result<Option<St
 /// Returns the ARN of the customer managed KMS key of a table or a stream. A key that is unknown to
 /// the cluster yields `None`, because the DynamoDB engine invents an ARN for the AWS managed key,
 /// and earlier releases accepted any key name.
-async fn key_of(app: &App, cx: &Context, resource: &Resource) -> Result<Option<String>, ApiError> {
+async fn key_of(
+    app: &dyn ProxyHost,
+    cx: &Context,
+    resource: &Resource,
+) -> Result<Option<String>, ApiError> {
     let description = lookup::describe(app, cx, resource).await?;
     let Some(name) = &description.key else {
         return Ok(None);
@@ -102,13 +92,13 @@ pub(super) fn data_access(needed: &RequiredPermission) -> Option<(&Resource, Key
 
 /// Checks that the caller can use the key of a table or a stream in the account `owner`.
 pub(super) async fn check(
-    app: &App,
+    app: &dyn ProxyHost,
     cx: &Context,
     owner: &AccountId,
     resource: &Resource,
     key_use: KeyUse,
 ) -> Result<(), ApiError> {
-    if !is_embedded(app, resource.service()) {
+    if !app.is_embedded(resource.service()) {
         return Ok(());
     }
     let owner = &cx.in_account(owner);
@@ -136,13 +126,13 @@ pub(super) async fn check(
 /// Validates the KMS key that a request assigns to a table or a stream. `resource` is the table or
 /// stream that the request targets.
 pub(super) async fn validate(
-    app: &App,
+    app: &dyn ProxyHost,
     cx: &Context,
     call: &mut JsonCall,
     resource: Option<&Resource>,
 ) -> Result<(), ApiError> {
     const TABLE_KEY: &str = "KMSMasterKeyId";
-    if !is_embedded(app, call.service) {
+    if !app.is_embedded(call.service) {
         return Ok(());
     }
     if call.operation == "StartStreamEncryption" {
@@ -202,13 +192,13 @@ async fn check_object(
 /// Checks the keys of a copy's source and of a new object. The server gets the ARN of the new
 /// object's key, which may be the bucket's default.
 pub(crate) async fn check_upload(
-    app: &App,
+    app: &dyn ProxyHost,
     cx: &Context,
     address: &S3Target,
     head: &mut Parts,
 ) -> Result<(), ApiError> {
     let is_write = matches!(head.method, Method::PUT | Method::POST);
-    if !is_write || address.key.is_empty() || !is_embedded(app, Service::S3) {
+    if !is_write || address.key.is_empty() || !app.is_embedded(Service::S3) {
         return Ok(());
     }
     if let Some(source) = Object::from_copy_source(&head.headers)? {
@@ -252,12 +242,12 @@ pub(crate) async fn check_upload(
 /// Returns the response to an S3 GET only if the caller may decrypt with the KMS key that the
 /// response names.
 pub(crate) async fn check_download(
-    app: &App,
+    app: &dyn ProxyHost,
     cx: &Context,
     address: &S3Target,
     response: Response<Body>,
 ) -> Result<Response<Body>, ApiError> {
-    let key = header(response.headers(), KEY_ID).filter(|_| is_embedded(app, Service::S3));
+    let key = header(response.headers(), KEY_ID).filter(|_| app.is_embedded(Service::S3));
     if let Some(key) = key.map(str::to_owned) {
         check_object(cx, &address.object(), &key, KeyUse::Decrypt).await?;
     }

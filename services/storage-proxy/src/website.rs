@@ -8,15 +8,15 @@ use super::xml::Element;
 
 /// The `WebsiteConfiguration` of a bucket.
 #[derive(Debug)]
-pub(crate) struct Website(pub(crate) Element);
+pub struct Website(pub Element);
 
 /// A request to a website.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PageRequest<'a> {
+pub struct PageRequest<'a> {
     /// The scheme and the host, such as `http://b.s3-website.localhost:9000`.
-    pub(crate) origin: &'a str,
+    pub origin: &'a str,
     /// The decoded path without its first slash.
-    pub(crate) key: &'a str,
+    pub key: &'a str,
 }
 
 fn child<'a>(parent: &'a Element, name: &str) -> Option<&'a Element> {
@@ -29,20 +29,20 @@ fn text<'a>(parent: Option<&'a Element>, name: &str) -> Option<&'a str> {
 
 impl Website {
     /// Returns the key of the object for a path. A folder has its index document.
-    pub(crate) fn object_key(&self, key: &str) -> String {
+    pub fn object_key(&self, key: &str) -> String {
         let suffix = text(child(&self.0, "IndexDocument"), "Suffix");
         let suffix = suffix.filter(|_| key.is_empty() || key.ends_with('/'));
         format!("{key}{}", suffix.unwrap_or_default())
     }
 
     /// Returns the key of the page for errors.
-    pub(crate) fn error_key(&self) -> Option<&str> {
+    pub fn error_key(&self) -> Option<&str> {
         text(child(&self.0, "ErrorDocument"), "Key")
     }
 
     /// Returns the status and the location of the first redirect rule that applies. `error` is the
     /// status with which reading the object failed, or `None` if the object has not been read yet.
-    pub(crate) fn redirect(
+    pub fn redirect(
         &self,
         request: PageRequest<'_>,
         error: Option<StatusCode>,

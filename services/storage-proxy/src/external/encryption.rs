@@ -9,8 +9,8 @@ use hearth_kms::{KeyStatus, key_status};
 use http::{HeaderMap, HeaderValue};
 
 use super::header;
-use crate::proxy::s3::invalid_argument;
-use crate::proxy::xml::Element;
+use crate::s3::invalid_argument;
+use crate::xml::Element;
 
 const ALGORITHM: &str = "x-amz-server-side-encryption";
 const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";

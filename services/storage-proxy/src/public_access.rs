@@ -8,7 +8,7 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::policy::{Effect, Policy, Principal, Statement};
 
 use super::lookup;
-use crate::app::App;
+use crate::ProxyHost;
 
 /// The setting that rejects a new public policy.
 pub(crate) const BLOCK_POLICY: &str = "BlockPublicPolicy";
@@ -56,7 +56,7 @@ pub(super) fn is_public(statement: &Statement) -> bool {
 /// Denies a request if the bucket policy is public and the given Block Public Access setting is
 /// enabled for the bucket.
 pub(crate) async fn check(
-    app: &App,
+    app: &dyn ProxyHost,
     bucket: &str,
     policy: &Policy,
     setting: &str,

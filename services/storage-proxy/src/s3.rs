@@ -53,7 +53,7 @@ const NEUTRAL: [&str; 7] = [
 /// The longest key, in bytes.
 const KEY_MAX_BYTES: usize = 1_024;
 
-pub(crate) fn invalid_argument(text: impl Into<String>) -> ApiError {
+pub fn invalid_argument(text: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::new("InvalidArgument", 400), text)
 }
 
@@ -116,26 +116,26 @@ impl Object {
     }
 }
 
-pub(crate) fn encoded_key(key: &str) -> String {
+pub fn encoded_key(key: &str) -> String {
     encoded(key).replace("%2F", "/")
 }
 
 /// The bucket, the key and the query of a request to S3.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct S3Target {
+pub struct S3Target {
     /// The bucket. Empty for the list of all buckets.
-    pub(crate) bucket: String,
+    pub bucket: String,
     /// The object's key, decoded. Empty for a request about the bucket.
-    pub(crate) key: String,
+    pub key: String,
     /// The path as it was sent, with the bucket in front. Signatures of version 2 cover it.
-    pub(crate) sent_path: String,
+    pub sent_path: String,
     /// The decoded parameters, without those of a signature.
     pub(super) parameters: Vec<(String, Option<String>)>,
 }
 
 impl S3Target {
     /// Returns the name of the operation, unless it reads, lists or changes objects.
-    pub(crate) fn management_operation(&self, method: &Method) -> Option<String> {
+    pub fn management_operation(&self, method: &Method) -> Option<String> {
         if !self.key.is_empty() || ![Method::GET, Method::PUT, Method::DELETE].contains(method) {
             return None;
         }
@@ -164,10 +164,7 @@ impl S3Target {
     /// # Errors
     /// The URL is ambiguous, so the S3 server could read a different bucket, key or parameter than
     /// the gateway.
-    pub(crate) fn from_request(
-        parts: &Parts,
-        bucket_in_host: Option<&str>,
-    ) -> Result<Self, ApiError> {
+    pub fn from_request(parts: &Parts, bucket_in_host: Option<&str>) -> Result<Self, ApiError> {
         let sent = parts.uri.path();
         let sent_path = match bucket_in_host {
             Some(bucket) => format!("/{}{sent}", encoded(bucket)),
@@ -195,14 +192,14 @@ impl S3Target {
     }
 
     /// Returns the value of a parameter. It is empty if the parameter has none.
-    pub(crate) fn parameter(&self, name: &str) -> Option<&str> {
+    pub fn parameter(&self, name: &str) -> Option<&str> {
         let (_, value) = self.parameters.iter().find(|(known, _)| known == name)?;
         Some(value.as_deref().unwrap_or_default())
     }
 
     /// Rewrites a head to its canonical form. This follows signature verification, and precedes the
     /// authorization.
-    pub(crate) fn canonicalize(&mut self, parts: &mut Parts) -> Result<(), ApiError> {
+    pub fn canonicalize(&mut self, parts: &mut Parts) -> Result<(), ApiError> {
         let headers = &mut parts.headers;
         let repeated = |name: &str| invalid_argument(format!("{name} has more than one value."));
         for name in headers.keys().filter(|name| is_significant(name.as_str())) {
@@ -260,7 +257,7 @@ mod tests {
     use http::Request;
 
     use super::*;
-    use crate::proxy::xml::Element;
+    use crate::xml::Element;
 
     fn address(method: &str, path: &str, bucket: Option<&str>) -> (Parts, S3Target) {
         let request = Request::builder().method(method).uri(path).body(());

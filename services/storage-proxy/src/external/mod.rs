@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::{ApiError, ErrorCode};
-use hearth_kit::{Caller, Context, RequestInfo};
+use hearth_kit::Context;
 use hearth_s3events::{BucketSettings, forget_bucket};
 use http::header::{CONTENT_TYPE, HeaderValue, ORIGIN};
 use http::request::Parts;
@@ -27,9 +27,8 @@ use super::lookup::s3_request;
 use super::s3::S3Target;
 use super::s3_actions::OF_BUCKETS;
 use super::xml::Element;
-use crate::app::App;
+use crate::ProxyHost;
 use crate::buckets::{read_document, read_request_document};
-use crate::platform;
 
 /// The header with an object's redirect for websites. Not all servers store it, so it is also
 /// stored as metadata.
@@ -50,7 +49,7 @@ pub(super) fn is_ambiguous_key(key: &str) -> bool {
 
 /// The bucket that a request is for.
 struct Bucket<'a> {
-    app: &'a App,
+    app: &'a dyn ProxyHost,
     /// A context in the account that owns the bucket.
     cx: Context,
     target: S3Target,
@@ -60,17 +59,16 @@ struct Bucket<'a> {
 }
 
 /// Serves an authorized request with a canonical head.
-pub(super) async fn send(app: &App, request: Request<Body>) -> Result<Response<Body>, ApiError> {
+pub(super) async fn send(
+    app: &dyn ProxyHost,
+    request: Request<Body>,
+) -> Result<Response<Body>, ApiError> {
     let (mut head, body) = request.into_parts();
     let target = S3Target::from_request(&head, None)?;
     if target.bucket.is_empty() {
         return super::pass(app, Service::S3, Request::from_parts(head, body)).await;
     }
-    let shared = app.me.upgrade();
-    let shared =
-        shared.ok_or_else(|| ApiError::service_unavailable("The gateway is shutting down."))?;
-    let owner = Caller::anonymous(super::bucket_owners::find(app, &target.bucket).await?);
-    let cx = platform::context(&shared, &owner, RequestInfo::default());
+    let cx = app.anonymous_context(super::bucket_owners::find(app, &target.bucket).await?)?;
     let settings = BucketSettings::load(&cx, &target.bucket).await?;
     let bucket = Bucket {
         app,

@@ -15,7 +15,6 @@ use hearth_aws_protocol::{ApiError, ErrorCode, codes};
 use hearth_core::ids::AccountId;
 use hearth_core::policy::Policy;
 use hearth_kit::Context;
-use hearth_lambda::errors::too_busy;
 use hearth_s3events::{FormUpload, TrackedRequest, configure, is_configuration};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, TRANSFER_ENCODING};
 use http::request::Parts;
@@ -24,11 +23,10 @@ use http_body_util::{BodyExt as _, Limited};
 use tokio::sync::oneshot;
 use tracing::error;
 
-use crate::app::App;
-use crate::proxy;
-use crate::proxy::s3::{PermissionDocument, S3Target, encoded_key};
-use crate::proxy::xml::{Element, malformed};
-use crate::proxy::{PolicyWork, bucket_owners, keys, lookup, public_access};
+use crate::ProxyHost;
+use crate::s3::{PermissionDocument, S3Target, encoded_key};
+use crate::xml::{Element, malformed};
+use crate::{PolicyWork, bucket_owners, keys, lookup, public_access};
 
 /// The maximum size of an S3 request or response document that the gateway buffers. It fits a
 /// `DeleteObjects` request with 1,000 keys of 1,024 bytes, even if each character is escaped as an
@@ -44,7 +42,7 @@ const CONTENT_MD5: &str = "content-md5";
 
 /// The target bucket and key of a request whose head is canonical and authorized.
 #[derive(Debug)]
-pub(crate) struct AuthorizedS3Target {
+pub struct AuthorizedS3Target {
     address: S3Target,
     /// The bucket's owner at that time.
     owner: AccountId,
@@ -52,22 +50,18 @@ pub(crate) struct AuthorizedS3Target {
 
 impl AuthorizedS3Target {
     /// Returns a check of whether the authorization still holds. Each part of a body needs it.
-    pub(crate) fn validity(&self, app: &Arc<App>) -> ValidityFn {
-        let (app, bucket, owner) = (
-            Arc::clone(app),
-            self.address.bucket.clone(),
-            self.owner.clone(),
-        );
-        Box::new(move || bucket_owners::is_still_owner(&app, &bucket, &owner))
+    pub fn validity(&self, app: Arc<dyn ProxyHost>) -> ValidityFn {
+        let (bucket, owner) = (self.address.bucket.clone(), self.owner.clone());
+        Box::new(move || bucket_owners::is_still_owner(&*app, &bucket, &owner))
     }
 }
 
-pub(crate) type ValidityFn = Box<dyn Fn() -> bool + Send + Sync>;
+pub type ValidityFn = Box<dyn Fn() -> bool + Send + Sync>;
 
 /// Rewrites the head of a request to its canonical form, and authorizes it. If the permissions
 /// depend on the body, [`send`] checks them.
-pub(crate) async fn authorize(
-    app: &App,
+pub async fn authorize(
+    app: &dyn ProxyHost,
     cx: &Context,
     mut address: S3Target,
     head: &mut Parts,
@@ -83,20 +77,20 @@ pub(crate) async fn authorize(
     // The root of the management account may send requests whose permissions are not known, but
     // not for the buckets of other accounts.
     let is_unchecked =
-        !proxy::has_conditions(app, cx) && !needed.as_ref().is_ok_and(|all| !all.is_empty());
-    let needed = proxy::unless_owner(app, cx, needed)?;
+        !crate::has_conditions(app, cx) && !needed.as_ref().is_ok_and(|all| !all.is_empty());
+    let needed = crate::unless_owner(app, cx, needed)?;
     if is_unchecked && address.document(&head.method).is_none() {
         bucket_owners::require_own(app, cx, &address, head).await?;
     }
-    proxy::authorize(app, cx, needed).await?;
+    crate::authorize(app, cx, needed).await?;
     bucket_owners::check_expected(app, &address, head).await?;
     Ok(AuthorizedS3Target { address, owner })
 }
 
 /// Sends a request to the S3 server. If it causes bucket events, this returns only after they have
 /// been delivered to their targets or queued in the message log.
-pub(crate) async fn send(
-    app: &Arc<App>,
+pub async fn send(
+    app: &dyn ProxyHost,
     cx: &Context,
     AuthorizedS3Target { address, .. }: &AuthorizedS3Target,
     request: Request<Body>,
@@ -119,14 +113,14 @@ pub(crate) async fn send(
     }
     let document = address.document(&head.method);
     let is_checked = document.is_some()
-        && (proxy::has_conditions(app, cx)
+        && (crate::has_conditions(app, cx)
             || bucket_owners::find(app, &address.bucket).await? != *cx.account());
     if let Some(kind) = document.filter(|_| is_checked) {
         let document = Element::parse(&read_request_document(app, &head.headers, body).await?)?;
         if kind == PermissionDocument::Deletions {
             return Box::pin(delete_objects(app, cx, address, head, document)).await;
         }
-        proxy::authorize(app, cx, address.needed_for_tags(&head, &document)?).await?;
+        crate::authorize(app, cx, address.needed_for_tags(&head, &document)?).await?;
         body = rewritten(&mut head.headers, &document);
     }
     Box::pin(keys::check_upload(app, cx, address, &mut head)).await?;
@@ -158,18 +152,18 @@ pub(crate) async fn send(
 
 /// A request that the gateway builds for an upload form or a website.
 #[derive(Clone, Debug)]
-pub(crate) struct ObjectRequest<'a> {
-    pub(crate) method: Method,
-    pub(crate) bucket: &'a str,
-    pub(crate) key: &'a str,
+pub struct ObjectRequest<'a> {
+    pub method: Method,
+    pub bucket: &'a str,
+    pub key: &'a str,
     /// The encoded query.
-    pub(crate) query: &'a str,
-    pub(crate) headers: HeaderMap,
+    pub query: &'a str,
+    pub headers: HeaderMap,
 }
 
 impl ObjectRequest<'_> {
     /// Returns the HTTP request. If it creates an object, its event is `ObjectCreated:Post`.
-    pub(crate) fn with_body(&self, body: Bytes) -> Result<Request<Body>, ApiError> {
+    pub fn with_body(&self, body: Bytes) -> Result<Request<Body>, ApiError> {
         let mark = if self.query.is_empty() { "" } else { "?" };
         let url = format!(
             "/{}/{}{mark}{}",
@@ -193,7 +187,7 @@ impl ObjectRequest<'_> {
     }
 
     /// Checks that the caller may send the request.
-    pub(crate) async fn authorize(&self, app: &App, cx: &Context) -> Result<(), ApiError> {
+    pub async fn authorize(&self, app: &dyn ProxyHost, cx: &Context) -> Result<(), ApiError> {
         let (mut head, _) = self.with_body(Bytes::new())?.into_parts();
         authorize(app, cx, S3Target::from_request(&head, None)?, &mut head)
             .await
@@ -201,9 +195,9 @@ impl ObjectRequest<'_> {
     }
 
     /// Authorizes and sends the request.
-    pub(crate) async fn send(
+    pub async fn send(
         &self,
-        app: &Arc<App>,
+        app: &dyn ProxyHost,
         cx: &Context,
         body: Bytes,
     ) -> Result<Response<Body>, ApiError> {
@@ -222,7 +216,7 @@ impl ObjectRequest<'_> {
 /// Deletes the objects that the caller may delete. As on AWS, the response has an error for each
 /// of the others.
 async fn delete_objects(
-    app: &Arc<App>,
+    app: &dyn ProxyHost,
     cx: &Context,
     address: &S3Target,
     mut head: Parts,
@@ -239,7 +233,7 @@ async fn delete_objects(
     let (mut errors, mut work) = (Vec::new(), PolicyWork::default());
     for mut entry in std::mem::take(&mut list.children) {
         let needed = address.needed_to_delete(&head.headers, &entry)?;
-        match proxy::authorize_part(app, cx, needed, &mut work).await {
+        match crate::authorize_part(app, cx, needed, &mut work).await {
             Ok(()) => list.children.push(entry),
             Err(error) if error.code() == codes::ACCESS_DENIED => {
                 let members = &mut entry.children;
@@ -258,7 +252,7 @@ async fn delete_objects(
         // the bucket, fail the whole request instead of returning errors per object.
         let mut any = Element::leaf("Object", "");
         any.children.push(Element::leaf("Key", "*"));
-        proxy::authorize(app, cx, address.needed_to_delete(&head.headers, &any)?).await?;
+        crate::authorize(app, cx, address.needed_to_delete(&head.headers, &any)?).await?;
         let mut result = Element::leaf("DeleteResult", "");
         result.children = errors;
         return Ok(Response::new(Body::from(result.document())));
@@ -299,7 +293,7 @@ pub(crate) fn rewritten(headers: &mut HeaderMap, document: &Element) -> Body {
 
 /// Forwards an authorized request, and delivers its events.
 async fn with_events(
-    app: &Arc<App>,
+    app: &dyn ProxyHost,
     cx: &Context,
     S3Target { bucket, key, .. }: &S3Target,
     head: Parts,
@@ -323,9 +317,9 @@ async fn with_events(
     // Run the request in a separate task, because the S3 server may execute it even if the client
     // disconnects. Its events must still be delivered then.
     let (sender, response) = oneshot::channel();
-    let (shared_app, cx) = (Arc::clone(app), cx.into_owned());
-    app.tasks.spawn("events of a bucket", async move {
-        let following = AssertUnwindSafe(follow(&shared_app, &cx, followed, head, body));
+    let (shared_app, cx) = (app.shared()?, cx.into_owned());
+    app.tasks().spawn("events of a bucket", async move {
+        let following = AssertUnwindSafe(follow(&*shared_app, &cx, followed, head, body));
         match following.catch_unwind().await {
             Ok(response) => drop(sender.send(response)),
             Err(_) => error!("a request with events panicked"),
@@ -338,7 +332,7 @@ async fn with_events(
 }
 
 async fn follow(
-    app: &Arc<App>,
+    app: &dyn ProxyHost,
     cx: &Context,
     mut followed: TrackedRequest,
     mut head: Parts,
@@ -358,13 +352,13 @@ async fn follow(
     let (head, body) = response.into_parts();
     // Reserve memory for the response even if that exceeds the budget, because the S3 server has
     // already executed the request.
-    let _room = app.admission.body_memory.hold(length(&body));
+    let _room = app.hold_memory(length(&body));
     let response = Response::from_parts(head, read_document(body).await?);
     Ok(followed.after(cx, response).await?.map(Body::from))
 }
 
-async fn pass(app: &App, request: Request<Body>) -> Result<Response<Body>, ApiError> {
-    proxy::forward(app, Service::S3, request).await
+async fn pass(app: &dyn ProxyHost, request: Request<Body>) -> Result<Response<Body>, ApiError> {
+    crate::forward(app, Service::S3, request).await
 }
 
 /// Returns an upper bound for the size of a document body in bytes, capped at the document size
@@ -377,12 +371,11 @@ fn length(body: &Body) -> usize {
 
 /// Reads the document in a request's body, if the memory budget has room for it.
 pub(crate) async fn read_request_document(
-    app: &App,
+    app: &dyn ProxyHost,
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Bytes, ApiError> {
-    let reservation = app.admission.body_memory.take(length(&body));
-    let _room = reservation.ok_or_else(too_busy)?;
+    let _room = app.take_memory(None, length(&body))?;
     let body = read_document(body).await?;
     check_digest(headers, &body)?;
     let declared = headers.get(CONTENT_MD5);
@@ -413,7 +406,7 @@ fn check_digest(headers: &HeaderMap, body: &[u8]) -> Result<(), ApiError> {
 }
 
 /// Reads a document from the server or from a client.
-pub(crate) async fn read_document(body: Body) -> Result<Bytes, ApiError> {
+pub async fn read_document(body: Body) -> Result<Bytes, ApiError> {
     let read = Limited::new(body, DOCUMENT_MAX_BYTES).collect().await;
     let read = read.map_err(|error| {
         let text = format!("A document for S3 cannot be read: {error}");

@@ -35,7 +35,7 @@ const SHAREABLE: &str = "BatchGetItem BatchWriteItem ConditionCheckItem DeleteIt
 
 /// A resource policy. The document's name is the last part of the ARN, such as `table/orders`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct StoragePolicy {
+pub struct StoragePolicy {
     policy: Policy,
     /// A time in milliseconds since 1970, which grows with each change.
     revision_id: u64,

@@ -6,7 +6,6 @@ use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
 use hearth_aws_protocol::{ApiError, cbor, codes};
 use hearth_kit::Context;
-use hearth_lambda::errors::too_busy;
 use hearth_node::blocking;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
@@ -18,7 +17,7 @@ use super::resource_policy::{self, PolicyTarget};
 use super::{
     RequiredPermission, dynamodb, encoded, keys, kinesis, lists, lookup, query_pairs, sqs, tokens,
 };
-use crate::app::App;
+use crate::ProxyHost;
 
 const TARGET: &str = "x-amz-target";
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -42,7 +41,7 @@ const SELECTORS: [&str; 9] = [
 const LARGE_BYTES: usize = 64 << 10;
 
 /// Returns the content type of a service's JSON protocol, and the prefixes of its targets.
-pub(crate) fn protocol(service: Service) -> Option<(&'static str, &'static [&'static str])> {
+pub fn protocol(service: Service) -> Option<(&'static str, &'static [&'static str])> {
     match service {
         Service::DynamoDb => Some((
             "application/x-amz-json-1.0",
@@ -76,20 +75,14 @@ pub(super) struct JsonCall {
 }
 
 /// Authorizes a request and forwards it.
-pub(crate) async fn send(
-    app: &App,
+pub async fn send(
+    app: &dyn ProxyHost,
     cx: &Context,
     service: Service,
     parts: Parts,
     body: Bytes,
 ) -> Result<Response<Body>, ApiError> {
-    let admission = &app.admission;
-    let memory = admission
-        .body_memory_shares
-        .for_request(&admission.body_memory);
-    memory.assign(cx.account());
-    let reserved = memory.take(document::memory_for(body.len()));
-    let _reserved = reserved.ok_or_else(too_busy)?;
+    let _reserved = app.take_memory(Some(cx.account()), document::memory_for(body.len()))?;
     let (size, headers) = (body.len(), parts.headers.clone());
     let mut call = offload_if_large(size, move || JsonCall::parse(service, &parts, &body)).await?;
     let issued_for = tokens::unwrap(app, &mut call);
@@ -238,7 +231,7 @@ impl JsonCall {
     /// iterator or page token was issued.
     async fn owner_and_permissions(
         &self,
-        app: &App,
+        app: &dyn ProxyHost,
         cx: &Context,
         issued_for: Result<Option<String>, ApiError>,
     ) -> Result<(Option<Context>, Vec<RequiredPermission>), ApiError> {
@@ -259,7 +252,7 @@ impl JsonCall {
     /// Returns the permissions that the request needs, if its resources are in the account of `cx`.
     async fn required_permissions(
         &self,
-        app: &App,
+        app: &dyn ProxyHost,
         cx: &Context,
         stream: Option<&str>,
     ) -> Result<Vec<RequiredPermission>, ApiError> {
@@ -363,7 +356,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::proxy::lookup::ResourceDescription;
+    use crate::lookup::ResourceDescription;
 
     /// Returns the permissions of a request. The partition key is `id`, and `owner` in the index
     /// `i`.

@@ -14,20 +14,20 @@ const DEPTH_MAX: usize = 8;
 
 /// An element. Its attributes are dropped.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Element {
-    pub(crate) name: String,
-    pub(crate) text: String,
-    pub(crate) children: Vec<Element>,
+pub struct Element {
+    pub name: String,
+    pub text: String,
+    pub children: Vec<Element>,
 }
 
-pub(crate) fn malformed() -> ApiError {
+pub fn malformed() -> ApiError {
     let text = "The XML you provided was not well-formed or did not validate against our \
                 published schema";
     ApiError::new(ErrorCode::new("MalformedXML", 400), text)
 }
 
 impl Element {
-    pub(crate) fn leaf(name: &str, text: &str) -> Self {
+    pub fn leaf(name: &str, text: &str) -> Self {
         Self {
             name: name.to_owned(),
             text: text.to_owned(),
@@ -35,7 +35,7 @@ impl Element {
         }
     }
 
-    pub(crate) fn parse(body: &[u8]) -> Result<Self, ApiError> {
+    pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
         Self::read(body).ok_or_else(malformed)
     }
 
@@ -76,7 +76,7 @@ impl Element {
     }
 
     /// Returns the text of the child with a name. It must be unique and have no children.
-    pub(crate) fn member(&self, name: &str) -> Result<Option<&str>, ApiError> {
+    pub fn member(&self, name: &str) -> Result<Option<&str>, ApiError> {
         let mut named = self.children.iter().filter(|child| child.name == name);
         match (named.next(), named.next()) {
             (None, _) => Ok(None),
@@ -86,14 +86,14 @@ impl Element {
     }
 
     /// Checks that all children have one of these names.
-    pub(crate) fn check_child_names(&self, names: &[&str]) -> Result<(), ApiError> {
+    pub fn check_child_names(&self, names: &[&str]) -> Result<(), ApiError> {
         let is_known = |child: &Self| names.contains(&&*child.name);
         let is_valid = self.children.iter().all(is_known);
         is_valid.then_some(()).ok_or_else(malformed)
     }
 
     /// Returns the tags of a `Tagging` document.
-    pub(crate) fn tags(&self) -> Result<Tags, ApiError> {
+    pub fn tags(&self) -> Result<Tags, ApiError> {
         self.check_child_names(&["TagSet"])?;
         let mut tags = Tags::new();
         for set in &self.children {
@@ -108,7 +108,7 @@ impl Element {
         Ok(tags)
     }
 
-    pub(crate) fn document(&self) -> String {
+    pub fn document(&self) -> String {
         let Self { name, .. } = self;
         let mut out = format!(r#"<{name} xmlns="http://s3.amazonaws.com/doc/2006-03-01/">"#);
         self.write_content(&mut out);
@@ -116,7 +116,7 @@ impl Element {
     }
 
     /// Serializes the element as an XML document without a namespace.
-    pub(crate) fn plain_document(&self) -> String {
+    pub fn plain_document(&self) -> String {
         let mut out = format!("<{}>", self.name);
         self.write_content(&mut out);
         out

@@ -1,6 +1,8 @@
 //! Requests to external servers: S3, DynamoDB, Kinesis and SQS. A server sees only the operator's
 //! key, so the gateway parses a request once, authorizes the parsed request, and forwards exactly
 //! that.
+//! - `host` is what these rules need from the gateway.
+//! - `buckets` is the path of a request to S3.
 //! - `s3` parses the head of a request to S3, and `xml` its body. `s3_actions` and `s3_access` have
 //!   its permissions.
 //! - `json` parses the requests to the other services, with the parser in `document`.
@@ -17,31 +19,33 @@
 //! - `quotas` tells the embedded servers whose bytes they store.
 //! - `keys` enforces KMS keys, and `work` limits the cost of policy evaluation.
 
-pub(crate) mod bucket_owners;
+pub mod bucket_owners;
+pub mod buckets;
 mod document;
 mod dynamodb;
 mod expression;
 mod external;
-pub(crate) mod form;
-pub(crate) mod json;
-pub(crate) mod keys;
+pub mod form;
+mod host;
+pub mod json;
+mod keys;
 mod kinesis;
 mod lists;
-pub(crate) mod lookup;
+pub mod lookup;
 mod namespace;
 mod partiql;
-pub(crate) mod public_access;
-pub(crate) mod quotas;
+mod public_access;
+pub mod quotas;
 mod resource;
 mod resource_policy;
-pub(crate) mod s3;
+pub mod s3;
 mod s3_access;
 mod s3_actions;
 mod sqs;
 mod tokens;
-pub(crate) mod website;
+pub mod website;
 mod work;
-pub(crate) mod xml;
+pub mod xml;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,12 +61,12 @@ use http::{Request, Response};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use self::document::{Json, invalid};
-pub(crate) use self::lists::all_names;
+pub use self::host::ProxyHost;
+pub use self::lists::all_names;
 use self::resource::{Resource, ResourceTarget};
-pub(crate) use self::resource_policy::StoragePolicy;
+pub use self::resource_policy::StoragePolicy;
 use self::work::PolicyCosts;
 pub(crate) use self::work::PolicyWork;
-use crate::app::App;
 
 /// The IAM condition keys that are always absent, because Hearth has no access points and no access
 /// grants.
@@ -86,7 +90,7 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'~');
 
 /// Tags, as keys and values.
-pub(crate) type Tags = Vec<(String, String)>;
+pub type Tags = Vec<(String, String)>;
 
 /// The names of the condition keys for the tags in a request.
 #[derive(Clone, Copy)]
@@ -103,7 +107,7 @@ const REQUEST_TAGS: TagKeys = TagKeys {
 };
 
 /// The external services, by their names in SigV4 credential scopes.
-pub(crate) const SERVICES: [(&str, Service); 4] = [
+pub const SERVICES: [(&str, Service); 4] = [
     ("s3", Service::S3),
     ("dynamodb", Service::DynamoDb),
     ("kinesis", Service::Kinesis),
@@ -111,16 +115,16 @@ pub(crate) const SERVICES: [(&str, Service); 4] = [
 ];
 
 /// Looks up an external service by its name in SigV4 credential scopes.
-pub(crate) fn service_by_name(name: &str) -> Option<(&'static str, Service)> {
+pub fn service_by_name(name: &str) -> Option<(&'static str, Service)> {
     SERVICES.into_iter().find(|(known, _)| *known == name)
 }
 
 /// Returns the service that a request is for, if it is external.
-pub(crate) fn of(parts: &Parts) -> Option<(&'static str, Service)> {
+pub fn of(parts: &Parts) -> Option<(&'static str, Service)> {
     service_by_name(&sigv4::claimed_service(parts)?)
 }
 
-pub(crate) fn encoded(text: &str) -> String {
+pub fn encoded(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()
 }
 
@@ -150,7 +154,7 @@ fn query_pairs(query: &str) -> Result<Vec<(String, Option<String>)>, ApiError> {
 
 /// A permission that a request needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct RequiredPermission {
+pub struct RequiredPermission {
     /// The action, such as `s3:GetObject`.
     action: String,
     /// The resource's ARN. It is `*` only for actions without a resource.
@@ -187,7 +191,7 @@ impl RequiredPermission {
 
     /// Returns the permission that the role of a function or a pipe needs on its source or
     /// destination.
-    pub(crate) fn for_role(cx: &Context, action: &str, arn: &str) -> Result<Self, ApiError> {
+    pub fn for_role(cx: &Context, action: &str, arn: &str) -> Result<Self, ApiError> {
         match action.split(':').next().unwrap_or_default() {
             "s3" => s3_access::new_object_permission(arn),
             service => {
@@ -270,7 +274,7 @@ impl RequiredPermission {
     ///
     /// # Errors
     /// The resource is out of the caller's reach whatever the policies say.
-    async fn owner(&self, app: &App, cx: &Context) -> Result<AccountId, ApiError> {
+    async fn owner(&self, app: &dyn ProxyHost, cx: &Context) -> Result<AccountId, ApiError> {
         match &self.tagged {
             Some(Resource::Bucket(_)) if self.is_new_bucket => {}
             Some(Resource::Bucket(bucket)) => {
@@ -281,7 +285,7 @@ impl RequiredPermission {
                 namespace::Namespace::new(app, &owner).check(name, self.alias.as_deref())?;
                 return Ok(owner.caller.account);
             }
-            _ if self.action.starts_with("sqs:") => return Ok(app.auth.root().clone()),
+            _ if self.action.starts_with("sqs:") => return Ok(app.management_account().clone()),
             Some(Resource::Queue(_)) | None => {}
         }
         Ok(cx.account().clone())
@@ -325,8 +329,8 @@ fn is_member(cx: &Context, owner: &AccountId) -> bool {
 
 /// Whether the caller's access is restricted. It is not for the root of the management account,
 /// which may use every operation of the external servers.
-pub(crate) fn has_conditions(app: &App, cx: &Context) -> bool {
-    let is_owner = cx.caller.is_root() && cx.account() == app.auth.root();
+pub(crate) fn has_conditions(app: &dyn ProxyHost, cx: &Context) -> bool {
+    let is_owner = cx.caller.is_root() && cx.account() == app.management_account();
     !is_owner || cx.permissions.check("*", "*").is_err()
 }
 
@@ -334,7 +338,7 @@ pub(crate) fn has_conditions(app: &App, cx: &Context) -> bool {
 /// permissions. Such a caller can use every operation of the external server, and gets the server's
 /// own errors.
 pub(crate) fn unless_owner(
-    app: &App,
+    app: &dyn ProxyHost,
     cx: &Context,
     needed: Result<Vec<RequiredPermission>, ApiError>,
 ) -> Result<Vec<RequiredPermission>, ApiError> {
@@ -346,8 +350,8 @@ pub(crate) fn unless_owner(
 
 /// Checks that the caller has all permissions for a request, with the tags and the KMS keys of its
 /// resources.
-pub(crate) async fn authorize(
-    app: &App,
+pub async fn authorize(
+    app: &dyn ProxyHost,
     cx: &Context,
     needed: Vec<RequiredPermission>,
 ) -> Result<(), ApiError> {
@@ -357,18 +361,18 @@ pub(crate) async fn authorize(
 /// Like `authorize`, but for one part of a request. All parts share the policy evaluation budget
 /// `work`.
 pub(crate) async fn authorize_part(
-    app: &App,
+    app: &dyn ProxyHost,
     cx: &Context,
     needed: Vec<RequiredPermission>,
     work: &mut PolicyWork,
 ) -> Result<(), ApiError> {
-    let services = &app.lambda.events.services;
+    let services = app.servers();
     let mut with_keys = BTreeMap::new();
     for mut one in needed {
         if one.action.starts_with("s3:")
             && let Some((_, key)) = one.resource.split_once('/')
             && external::is_ambiguous_key(key)
-            && !keys::is_embedded(app, Service::S3)
+            && !app.is_embedded(Service::S3)
         {
             let text = "An external server could read this key as another one. It has a backslash, \
                         or a folder that is empty, '.', '..', '.uploads' or '*.versions'.";
@@ -403,7 +407,7 @@ pub(crate) async fn authorize_part(
         }
         work.charge(&one, || {
             let mut costs = PolicyCosts::default();
-            authority::visit_policies(&app.iam.directory, &cx.caller, |own| costs.add(own));
+            authority::visit_policies(app.directory(), &cx.caller, |own| costs.add(own));
             policy.into_iter().for_each(|policy| costs.add(policy));
             costs
         })?;
@@ -464,24 +468,24 @@ fn check(
 }
 
 /// Sends an authorized request to a server, signed with the operator's key.
-pub(crate) async fn forward(
-    app: &App,
+pub async fn forward(
+    app: &dyn ProxyHost,
     service: Service,
     mut request: Request<Body>,
 ) -> Result<Response<Body>, ApiError> {
     quotas::name_owner(app, service, &mut request).await?;
-    if service == Service::S3 && !keys::is_embedded(app, service) {
+    if service == Service::S3 && !app.is_embedded(service) {
         return Box::pin(external::send(app, request)).await;
     }
     pass(app, service, request).await
 }
 
-pub(crate) async fn pass(
-    app: &App,
+pub async fn pass(
+    app: &dyn ProxyHost,
     service: Service,
     request: Request<Body>,
 ) -> Result<Response<Body>, ApiError> {
-    let response = app.lambda.events.services.pass(service, request).await;
+    let response = app.servers().pass(service, request).await;
     response.map_err(|error| ApiError::new(codes::SERVICE_UNAVAILABLE, error.to_string()))
 }
 

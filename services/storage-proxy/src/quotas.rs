@@ -12,8 +12,7 @@ use http::{HeaderValue, Method, Request};
 use http_body_util::{BodyExt as _, Limited};
 
 use super::bucket_owners;
-use super::keys::is_embedded;
-use crate::app::App;
+use crate::ProxyHost;
 
 /// The request header with `ACCOUNT` or `ACCOUNT:QUOTA`. With the value `*`, a server returns the
 /// usage of all accounts, so a client's own value must never reach it.
@@ -28,13 +27,13 @@ pub(super) struct ResourceOwner(pub(super) AccountId);
 
 /// Names the owner of a request's resources for an embedded server.
 pub(super) async fn name_owner(
-    app: &App,
+    app: &dyn ProxyHost,
     service: Service,
     request: &mut Request<Body>,
 ) -> Result<(), ApiError> {
     request.headers_mut().remove(OWNER);
     let is_write = matches!(*request.method(), Method::PUT | Method::POST);
-    if !is_embedded(app, service) {
+    if !app.is_embedded(service) {
         return Ok(());
     }
     let owner = if service == Service::S3 {
@@ -44,17 +43,17 @@ pub(super) async fn name_owner(
             Box::pin(bucket_owners::find(app, &bucket)).await?
         } else {
             // Other requests only wait in the owner's turn, so they need no controller.
-            let known = BucketOwner::in_mirror(&app.services.mirror, &bucket);
-            known.unwrap_or_else(|| app.auth.root().clone())
+            let known = BucketOwner::in_mirror(app.mirror(), &bucket);
+            known.unwrap_or_else(|| app.management_account().clone())
         }
     } else if let Some(ResourceOwner(owner)) = request.extensions_mut().remove::<ResourceOwner>() {
         owner
     } else {
         return Ok(());
     };
-    let record = app.services.mirror.account(&owner);
+    let record = app.mirror().account(&owner);
     let text = match record.and_then(|record| record.storage_bytes) {
-        _ if owner == *app.auth.root() => MANAGEMENT.to_owned(),
+        _ if owner == *app.management_account() => MANAGEMENT.to_owned(),
         Some(quota) => format!("{owner}:{quota}"),
         None => owner.to_string(),
     };
@@ -66,9 +65,9 @@ pub(super) async fn name_owner(
 
 /// Returns the bytes of each account in the embedded servers. They share one process, so any of
 /// them knows all. `None` if there is no such server, or if it does not respond.
-pub(crate) async fn usage(app: &App) -> Option<BTreeMap<String, u64>> {
+pub async fn usage(app: &dyn ProxyHost) -> Option<BTreeMap<String, u64>> {
     let mut services = [Service::S3, Service::DynamoDb, Service::Kinesis].into_iter();
-    let service = services.find(|service| is_embedded(app, *service))?;
+    let service = services.find(|service| app.is_embedded(*service))?;
     let request = Request::get("/")
         .header(CONTENT_SHA256, hex::encode(digest(b"")))
         .header(OWNER, "*")
@@ -77,8 +76,8 @@ pub(crate) async fn usage(app: &App) -> Option<BTreeMap<String, u64>> {
     let response = super::pass(app, service, request).await.ok()?;
     let body = Limited::new(response.into_body(), USAGE_MAX_BYTES);
     let body = body.collect().await.ok()?.to_bytes();
-    let mut usage: BTreeMap<String, u64> = serde_json::from_slice(&body).ok()?;
+    let mut usage: BTreeMap<String, u64> = hearth_core::json::from_slice(&body).ok()?;
     let own = usage.remove(MANAGEMENT).unwrap_or_default();
-    usage.insert(app.auth.root().to_string(), own);
+    usage.insert(app.management_account().to_string(), own);
     Some(usage)
 }

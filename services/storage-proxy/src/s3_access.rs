@@ -149,7 +149,7 @@ impl S3Target {
 
     /// Whether a request is authorized as `CreateBucket`. Servers may ignore a subresource that
     /// cannot be written, such as `location`.
-    pub(crate) fn creates_bucket(&self, method: &Method) -> bool {
+    pub fn creates_bucket(&self, method: &Method) -> bool {
         let is_written = |one: &Subresource| self.has(one.0) && !one.2.is_empty();
         method == Method::PUT && self.key.is_empty() && !OF_BUCKETS.iter().any(is_written)
     }

@@ -4,7 +4,7 @@
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::{ApiError, ErrorCode};
 use hearth_core::ids::AccountId;
-use hearth_kit::{Caller, Context, RequestInfo};
+use hearth_kit::Context;
 use hearth_s3events::BucketOwner;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
@@ -15,8 +15,7 @@ use super::s3::{Object, S3Target};
 use super::s3_actions::OF_BUCKETS;
 use super::xml::Element;
 use super::{encoded, is_member};
-use crate::app::App;
-use crate::platform;
+use crate::ProxyHost;
 
 /// The maximum number of buckets of a member account. Each has a record in every gateway's memory.
 const BUCKETS_MAX: usize = 1_000;
@@ -32,16 +31,9 @@ fn denied() -> ApiError {
 }
 
 /// Returns the owner of a bucket as this gateway knows it.
-pub(crate) async fn find(app: &App, bucket: &str) -> Result<AccountId, ApiError> {
-    let shared = app.me.upgrade();
-    let shared =
-        shared.ok_or_else(|| ApiError::service_unavailable("The gateway is shutting down."))?;
-    let root = app.auth.root();
-    let cx = platform::context(
-        &shared,
-        &Caller::anonymous(root.clone()),
-        RequestInfo::default(),
-    );
+pub async fn find(app: &dyn ProxyHost, bucket: &str) -> Result<AccountId, ApiError> {
+    let root = app.management_account();
+    let cx = app.anonymous_context(root.clone())?;
     let owner = BucketOwner::find(&cx, bucket).await?;
     Ok(owner.unwrap_or_else(|| root.clone()))
 }
@@ -51,8 +43,12 @@ pub(crate) async fn find(app: &App, bucket: &str) -> Result<AccountId, ApiError>
 /// # Errors
 /// The owner is suspended. Or the bucket does not exist, which the server tells only to the
 /// management account.
-pub(super) async fn find_for(app: &App, cx: &Context, bucket: &str) -> Result<AccountId, ApiError> {
-    let root = app.auth.root();
+pub(super) async fn find_for(
+    app: &dyn ProxyHost,
+    cx: &Context,
+    bucket: &str,
+) -> Result<AccountId, ApiError> {
+    let root = app.management_account();
     let owner = match BucketOwner::find(cx, bucket).await? {
         Some(owner) => owner,
         None if cx.account() == root => root.clone(),
@@ -69,7 +65,7 @@ pub(super) async fn find_for(app: &App, cx: &Context, bucket: &str) -> Result<Ac
             None => root.clone(),
         },
     };
-    if is_member(cx, &owner) || app.services.mirror.is_account_active(&owner) {
+    if is_member(cx, &owner) || app.mirror().is_account_active(&owner) {
         Ok(owner)
     } else {
         Err(denied())
@@ -78,22 +74,22 @@ pub(super) async fn find_for(app: &App, cx: &Context, bucket: &str) -> Result<Ac
 
 /// Whether a bucket still belongs to the account for which a request was authorized, and that account
 /// is active. A client can delay its body until the bucket is deleted and another account has the name.
-pub(crate) fn is_still_owner(app: &App, bucket: &str, owner: &AccountId) -> bool {
-    let mirror = &app.services.mirror;
+pub(crate) fn is_still_owner(app: &dyn ProxyHost, bucket: &str, owner: &AccountId) -> bool {
+    let mirror = app.mirror();
     let current = BucketOwner::in_mirror(mirror, bucket);
     !mirror.is_complete()
-        || (current.as_ref().unwrap_or_else(|| app.auth.root()) == owner
+        || (current.as_ref().unwrap_or_else(|| app.management_account()) == owner
             && mirror.is_account_active(owner))
 }
 
-async fn exists(app: &App, bucket: &str) -> Result<bool, ApiError> {
+async fn exists(app: &dyn ProxyHost, bucket: &str) -> Result<bool, ApiError> {
     let request = s3_request(Method::HEAD, &format!("/{bucket}"))?;
     Ok(fetch(app, Service::S3, request).await?.0 != StatusCode::NOT_FOUND)
 }
 
 /// Checks that a request names only buckets of the caller's account.
 pub(crate) async fn require_own(
-    app: &App,
+    app: &dyn ProxyHost,
     cx: &Context,
     target: &S3Target,
     head: &Parts,
@@ -109,7 +105,7 @@ pub(crate) async fn require_own(
 
 /// Checks and removes the headers with the accounts that a client expects to own the buckets.
 pub(crate) async fn check_expected(
-    app: &App,
+    app: &dyn ProxyHost,
     target: &S3Target,
     head: &mut Parts,
 ) -> Result<(), ApiError> {
@@ -146,7 +142,7 @@ pub(crate) struct BucketChange<'a> {
 /// Claims the name for a request that creates a bucket. Returns the change if the name may have to
 /// be released afterwards.
 pub(crate) async fn begin_change<'a>(
-    app: &App,
+    app: &dyn ProxyHost,
     cx: &Context,
     target: &'a S3Target,
     method: &Method,
@@ -171,12 +167,12 @@ pub(crate) async fn begin_change<'a>(
 }
 
 /// Claims a name for the caller's account. Returns `false` if the account had it already.
-async fn claim(app: &App, cx: &Context, bucket: &str) -> Result<bool, ApiError> {
+async fn claim(app: &dyn ProxyHost, cx: &Context, bucket: &str) -> Result<bool, ApiError> {
     let taken = || {
         let text = "The requested bucket name is not available. The bucket namespace is shared by all users of the system. Please select a different name and try again.";
         ApiError::new(ErrorCode::new("BucketAlreadyExists", 409), text)
     };
-    let is_management = cx.account() == app.auth.root();
+    let is_management = cx.account() == app.management_account();
     if BucketOwner::read(cx, bucket).await?.is_none() {
         // A bucket without a record belongs to the management account.
         if !is_management && exists(app, bucket).await? {
@@ -204,7 +200,7 @@ impl BucketChange<'_> {
     /// Releases the name if the bucket does not exist now. If that is unknown, the owner keeps it.
     pub(crate) async fn finish(
         self,
-        app: &App,
+        app: &dyn ProxyHost,
         response: &Result<Response<Body>, ApiError>,
     ) -> Result<(), ApiError> {
         let status = response
@@ -229,13 +225,13 @@ impl BucketChange<'_> {
 
 /// Serves `ListBuckets` with the buckets of the caller's account.
 pub(crate) async fn list(
-    app: &App,
+    app: &dyn ProxyHost,
     cx: &Context,
     target: &S3Target,
     request: Request<Body>,
 ) -> Result<Response<Body>, ApiError> {
-    crate::services::check_started(app)?;
-    let (owners, root) = (BucketOwner::all(cx), app.auth.root());
+    app.check_started()?;
+    let (owners, root) = (BucketOwner::all(cx), app.management_account());
     if cx.account() == root && owners.values().all(|owner| owner == root) {
         return super::forward(app, Service::S3, request).await;
     }
@@ -292,7 +288,7 @@ pub(crate) async fn list(
 }
 
 /// Returns the server's response to `ListBuckets` without its pages, and the buckets of all pages.
-async fn all_buckets(app: &App) -> Result<(Element, Vec<Element>), ApiError> {
+async fn all_buckets(app: &dyn ProxyHost) -> Result<(Element, Vec<Element>), ApiError> {
     let (mut buckets, mut token) = (Vec::new(), String::new());
     for _ in 0..PAGES_MAX {
         let request = s3_request(

@@ -45,10 +45,10 @@ const HEADERS: [&str; 13] = [
     "x-amz-website-redirect-location",
 ];
 
-/// The fields before the file, with names in lower case. `bucket` is the bucket of the URL. There is no
-/// `Debug`, because fields have credentials.
+/// The fields before the file, with names in lower case. `bucket` is the bucket of the URL.
 #[derive(Default)]
-pub(crate) struct FormFields(BTreeMap<String, String>);
+#[expect(missing_debug_implementations, reason = "fields have credentials")]
+pub struct FormFields(BTreeMap<String, String>);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -119,7 +119,7 @@ impl FormFields {
     /// # Errors
     /// The form has the field already. The policy could then check a different value than the
     /// upload uses.
-    pub(crate) fn add(&mut self, name: &str, value: String) -> Result<(), ApiError> {
+    pub fn add(&mut self, name: &str, value: String) -> Result<(), ApiError> {
         match self.0.insert(name.to_ascii_lowercase(), value) {
             None => Ok(()),
             Some(_) => Err(invalid_argument(format!(
@@ -129,7 +129,7 @@ impl FormFields {
     }
 
     /// Returns a field by its name in lower case.
-    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+    pub fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
 
@@ -137,7 +137,7 @@ impl FormFields {
     ///
     /// # Errors
     /// The form has no key.
-    pub(crate) fn resolve(&mut self, bucket: &str, file_name: &str) -> Result<String, ApiError> {
+    pub fn resolve(&mut self, bucket: &str, file_name: &str) -> Result<String, ApiError> {
         // Strip any directories from the file name, because old browsers send the whole path.
         let file_name = file_name.rsplit(['/', '\\']).next().unwrap_or_default();
         let key = self
@@ -156,7 +156,7 @@ impl FormFields {
     ///
     /// # Errors
     /// `AccessDenied` for a violation, and `InvalidPolicyDocument`.
-    pub(crate) fn check_policy(&self, unix_ms: u64) -> Result<RangeInclusive<u64>, ApiError> {
+    pub fn check_policy(&self, unix_ms: u64) -> Result<RangeInclusive<u64>, ApiError> {
         let mut sizes = 0..=OBJECT_MAX_BYTES;
         let Some(policy) = self.get("policy") else {
             return Ok(sizes);
@@ -213,7 +213,7 @@ impl FormFields {
     ///
     /// # Errors
     /// A field is not valid as a header, or the tags are malformed.
-    pub(crate) fn headers(&self) -> Result<HeaderMap, ApiError> {
+    pub fn headers(&self) -> Result<HeaderMap, ApiError> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.0 {
             let (header, value) = match name.as_str() {

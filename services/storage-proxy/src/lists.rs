@@ -11,7 +11,7 @@ use super::document::{Json, invalid};
 use super::json::JsonCall;
 use super::lookup::{self, fetch};
 use super::namespace::{Namespace, has_members};
-use crate::app::App;
+use crate::ProxyHost;
 
 /// The page size, and the largest one that a client gets.
 const PAGE_MAX: usize = 100;
@@ -93,7 +93,7 @@ async fn read(
             page.request(&HeaderMap::new())?,
         )
         .await?;
-        let page: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let page: Value = hearth_core::json::from_slice(&body).unwrap_or_default();
         if !status.is_success() {
             return Ok(Err((status, page)));
         }
@@ -209,8 +209,8 @@ fn page(call: &JsonCall, shape: &ListShape, listing: Listing) -> Result<Value, A
 }
 
 /// Returns the names of all tables or streams in the account of `cx`.
-pub(crate) async fn all_names(
-    app: &App,
+pub async fn all_names(
+    app: &dyn ProxyHost,
     cx: &Context,
     service: Service,
 ) -> Result<Vec<String>, ApiError> {

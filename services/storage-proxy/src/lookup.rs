@@ -17,12 +17,11 @@ use tokio::sync::OnceCell;
 use super::Tags;
 use super::document::Json;
 use super::json::JsonCall;
-use super::keys::is_embedded;
 use super::namespace::Namespace;
 use super::resource::Resource;
 use super::s3::Object;
 use super::xml::Element;
-use crate::app::App;
+use crate::ProxyHost;
 
 /// How long a description is cached, and so how long a change through another gateway may go
 /// unnoticed.
@@ -53,7 +52,7 @@ impl ResourceDescription {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct DescriptionCache(Mutex<Cache>);
+pub struct DescriptionCache(Mutex<Cache>);
 
 #[derive(Debug, Default)]
 struct Cache {
@@ -64,9 +63,8 @@ struct Cache {
     entries: BTreeMap<Resource, (u64, Arc<ResourceDescription>)>,
 }
 
-fn cache(app: &App) -> MutexGuard<'_, Cache> {
-    let descriptions = app.parts.get::<DescriptionCache>();
-    let DescriptionCache(cache) = descriptions.expect("a gateway is created with its cache");
+fn cache(app: &dyn ProxyHost) -> MutexGuard<'_, Cache> {
+    let DescriptionCache(cache) = app.descriptions();
     cache.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -81,7 +79,7 @@ pub(super) fn is_change(operation: &str) -> bool {
 
 /// A guard that clears the description cache when dropped. It is held during a request that can
 /// change descriptions.
-pub(crate) struct CacheInvalidationGuard<'a>(pub(crate) &'a App);
+pub(crate) struct CacheInvalidationGuard<'a>(pub(crate) &'a dyn ProxyHost);
 
 impl Drop for CacheInvalidationGuard<'_> {
     fn drop(&mut self) {
@@ -93,12 +91,12 @@ impl Drop for CacheInvalidationGuard<'_> {
 
 /// Returns the description of a bucket, or of another resource in the account of `cx`.
 pub(super) async fn describe(
-    app: &App,
+    app: &dyn ProxyHost,
     cx: &Context,
     resource: &Resource,
 ) -> Result<Arc<ResourceDescription>, ApiError> {
     let resource = &*Namespace::new(app, cx).server_resource(resource);
-    let now = app.now().0;
+    let now = app.node_env().clock.monotonic_ms();
     let generation = {
         let cache = cache(app);
         match cache.entries.get(resource) {
@@ -114,7 +112,7 @@ pub(super) async fn describe(
         Resource::Queue(name) => queue_tags(app, name).await?,
     };
     match resource {
-        _ if !is_embedded(app, resource.service()) => {}
+        _ if !app.is_embedded(resource.service()) => {}
         Resource::Bucket(name) => description.key = bucket_key(app, name).await?,
         Resource::Stream(name) => description.key = stream_key(app, name).await?,
         Resource::Table(_) | Resource::Queue(_) => {}
@@ -132,7 +130,7 @@ pub(super) async fn describe(
 
 /// Sends a request. A failure of the server is an error, so that the client retries.
 pub(crate) async fn fetch(
-    app: &App,
+    app: &dyn ProxyHost,
     service: Service,
     request: Request<Body>,
 ) -> Result<(StatusCode, Bytes), ApiError> {
@@ -147,7 +145,7 @@ pub(crate) async fn fetch(
     }
 }
 
-pub(crate) fn s3_request(method: Method, path: &str) -> Result<Request<Body>, ApiError> {
+pub fn s3_request(method: Method, path: &str) -> Result<Request<Body>, ApiError> {
     let request = Request::builder().method(method).uri(path);
     let request = request.header(CONTENT_SHA256, hex::encode(digest(b"")));
     let request = request.body(Body::from(Bytes::new()));
@@ -155,7 +153,7 @@ pub(crate) fn s3_request(method: Method, path: &str) -> Result<Request<Body>, Ap
 }
 
 /// Returns the headers of an object.
-pub(super) async fn s3_head(app: &App, object: &Object) -> Result<HeaderMap, ApiError> {
+pub(super) async fn s3_head(app: &dyn ProxyHost, object: &Object) -> Result<HeaderMap, ApiError> {
     let request = s3_request(Method::HEAD, &format!("/{}", object.path(None)))?;
     let (head, _) = super::forward(app, Service::S3, request)
         .await?
@@ -166,7 +164,7 @@ pub(super) async fn s3_head(app: &App, object: &Object) -> Result<HeaderMap, Api
     Ok(head.headers)
 }
 
-async fn bucket_key(app: &App, name: &str) -> Result<Option<String>, ApiError> {
+async fn bucket_key(app: &dyn ProxyHost, name: &str) -> Result<Option<String>, ApiError> {
     let document = s3_document(app, &format!("/{name}?encryption")).await?;
     let rules = document.iter().flat_map(|document| &document.children);
     let mut defaults = rules.flat_map(|rule| &rule.children);
@@ -174,7 +172,7 @@ async fn bucket_key(app: &App, name: &str) -> Result<Option<String>, ApiError> {
     Ok(key.filter(|key| !key.is_empty()).map(str::to_owned))
 }
 
-async fn stream_key(app: &App, name: &str) -> Result<Option<String>, ApiError> {
+async fn stream_key(app: &dyn ProxyHost, name: &str) -> Result<Option<String>, ApiError> {
     let input = json!({ "StreamName": name });
     let output = call(app, Service::Kinesis, "DescribeStreamSummary", &input).await?;
     let key = &output.unwrap_or_default()["StreamDescriptionSummary"]["KeyId"];
@@ -183,7 +181,7 @@ async fn stream_key(app: &App, name: &str) -> Result<Option<String>, ApiError> {
 
 /// Returns a subresource of a bucket or an object. It is empty if it does not exist, and `None` if
 /// the server does not report it.
-pub(crate) async fn s3_document(app: &App, path: &str) -> Result<Option<Element>, ApiError> {
+pub async fn s3_document(app: &dyn ProxyHost, path: &str) -> Result<Option<Element>, ApiError> {
     let request = s3_request(Method::GET, path)?;
     Ok(match fetch(app, Service::S3, request).await? {
         (StatusCode::OK, body) => Element::parse(&body).ok(),
@@ -194,7 +192,7 @@ pub(crate) async fn s3_document(app: &App, path: &str) -> Result<Option<Element>
 }
 
 /// Returns the tags of a bucket or an object, by the path and query of their subresource.
-pub(super) async fn s3_tags(app: &App, path: &str) -> Result<Option<Tags>, ApiError> {
+pub(super) async fn s3_tags(app: &dyn ProxyHost, path: &str) -> Result<Option<Tags>, ApiError> {
     Ok(s3_document(app, path)
         .await?
         .and_then(|document| document.tags().ok()))
@@ -202,7 +200,7 @@ pub(super) async fn s3_tags(app: &App, path: &str) -> Result<Option<Tags>, ApiEr
 
 /// Calls an operation. The output is `Null` for a missing resource, and `None` for other errors.
 pub(super) async fn call(
-    app: &App,
+    app: &dyn ProxyHost,
     service: Service,
     operation: &str,
     input: &Value,
@@ -213,7 +211,7 @@ pub(super) async fn call(
         Json::parse(input.to_string().as_bytes())?,
     );
     let (status, body) = fetch(app, service, call.request(&HeaderMap::new())?).await?;
-    let output = serde_json::from_slice::<Value>(&body).ok();
+    let output = hearth_core::json::from_slice::<Value>(&body).ok();
     if status.is_success() {
         return Ok(output);
     }
@@ -229,7 +227,7 @@ fn elements(list: &Value) -> impl Iterator<Item = &Value> {
 
 /// Reads all pages of a list of tags. `next` returns the member and the value for the next page.
 async fn listed_tags(
-    app: &App,
+    app: &dyn ProxyHost,
     service: Service,
     operation: &str,
     mut input: Value,
@@ -254,7 +252,7 @@ async fn listed_tags(
 
 /// Reads the partition keys and the KMS key of a table, and returns its tags.
 async fn table(
-    app: &App,
+    app: &dyn ProxyHost,
     name: &str,
     description: &mut ResourceDescription,
 ) -> Result<Option<Tags>, ApiError> {
@@ -284,7 +282,7 @@ async fn table(
     listed_tags(app, Service::DynamoDb, "ListTagsOfResource", input, next).await
 }
 
-async fn stream_tags(app: &App, name: &str) -> Result<Option<Tags>, ApiError> {
+async fn stream_tags(app: &dyn ProxyHost, name: &str) -> Result<Option<Tags>, ApiError> {
     let next = |page: &Value| {
         let last = elements(&page["Tags"]).last()?;
         (page["HasMoreTags"] == true).then(|| ("ExclusiveStartTagKey", last["Key"].clone()))
@@ -293,7 +291,7 @@ async fn stream_tags(app: &App, name: &str) -> Result<Option<Tags>, ApiError> {
     listed_tags(app, Service::Kinesis, "ListTagsForStream", input, next).await
 }
 
-async fn queue_tags(app: &App, name: &str) -> Result<Option<Tags>, ApiError> {
+async fn queue_tags(app: &dyn ProxyHost, name: &str) -> Result<Option<Tags>, ApiError> {
     let input = json!({ "QueueName": name });
     match call(app, Service::Sqs, "GetQueueUrl", &input).await? {
         Some(output) if !output.is_null() => {

@@ -11,7 +11,7 @@ use http::HeaderMap;
 use self::Keeper::{Either, Hearth, Server};
 use self::Unset::{Content, List, NotFound};
 use super::{error, header, not_implemented};
-use crate::proxy::xml::{Element, malformed};
+use crate::xml::{Element, malformed};
 
 /// The place where a setting is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -219,7 +219,7 @@ pub(super) fn remove_transitions(lifecycle: &mut Element) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proxy::s3_actions::OF_BUCKETS;
+    use crate::s3_actions::OF_BUCKETS;
 
     fn validate(name: &str, content: &str) -> Result<Option<String>, ApiError> {
         let kind = Kind::find(name).unwrap();

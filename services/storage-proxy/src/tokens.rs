@@ -13,7 +13,7 @@ use http_body_util::{BodyExt as _, Limited};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::json::{Encoding, JsonCall, offload_if_large};
-use crate::app::App;
+use crate::ProxyHost;
 
 /// The largest response with a token: 10 MB of records in base64, with some headroom.
 const RESPONSE_MAX_BYTES: usize = 32 << 20;
@@ -44,7 +44,7 @@ fn purpose(token: &str) -> String {
 
 /// Restores the server's token in a request, and returns the ARN of its stream. `None` if the
 /// request has no token.
-pub(super) fn unwrap(app: &App, call: &mut JsonCall) -> Result<Option<String>, ApiError> {
+pub(super) fn unwrap(app: &dyn ProxyHost, call: &mut JsonCall) -> Result<Option<String>, ApiError> {
     let Some((Some(member), _)) = members(call.service, &call.operation) else {
         return Ok(None);
     };
@@ -56,14 +56,14 @@ pub(super) fn unwrap(app: &App, call: &mut JsonCall) -> Result<Option<String>, A
     let sent = sent.trim_matches('"').to_owned();
     let (token, stream) = sent.rsplit_once('~').ok_or_else(expired)?;
     call.input.replace(member, token);
-    let stream = app.iam.vaults.sessions.open(&purpose(token), stream);
+    let stream = app.vault().open(&purpose(token), stream);
     let stream = stream.and_then(|stream| String::from_utf8(stream).ok());
     stream.map(Some).ok_or_else(expired)
 }
 
 /// Binds the token in a response to its stream.
 pub(super) async fn wrap(
-    app: &App,
+    app: &dyn ProxyHost,
     service: Service,
     operation: &str,
     encoding: Encoding,
@@ -78,12 +78,12 @@ pub(super) async fn wrap(
     let body = Limited::new(body, RESPONSE_MAX_BYTES).collect().await;
     let body = body.map_err(|error| ApiError::service_unavailable(error.to_string()))?;
     let body = body.to_bytes();
-    let _memory = app.admission.body_memory.hold(2 * body.len());
-    let (iam, random) = (app.iam.clone(), app.node_env.random.clone());
+    let _memory = app.hold_memory(2 * body.len());
+    let app = app.shared()?;
     let stream = stream.to_owned();
     let bind = move |token: &str| {
-        let vault = &iam.vaults.sessions;
-        let stream = vault.encrypt(&purpose(token), stream.as_bytes(), &random)?;
+        let (vault, random) = (app.vault(), &app.node_env().random);
+        let stream = vault.encrypt(&purpose(token), stream.as_bytes(), random)?;
         Some(format!("{token}~{stream}"))
     };
     let body = offload_if_large(body.len(), move || {
@@ -109,7 +109,8 @@ fn replace(
     }
     let mut output: BTreeMap<String, &RawValue> = serde_json::from_slice(body).ok()?;
     let token = output.get(member).map(|token| token.get());
-    let Some(token) = token.and_then(|token| serde_json::from_str::<String>(token).ok()) else {
+    let Some(token) = token.and_then(|token| hearth_core::json::from_str::<String>(token).ok())
+    else {
         return Some(body.to_vec());
     };
     let bound = to_raw_value(&bind(&token)?).ok()?;

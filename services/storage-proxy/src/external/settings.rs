@@ -11,8 +11,8 @@ use http::{Method, Response, StatusCode};
 use super::kinds::{self, Keeper, Kind, Unset};
 use super::{Bucket, encryption, error, error_response, no_such_bucket, not_implemented, response};
 use crate::buckets::{read_request_document, rewritten};
-use crate::proxy::public_access::is_public;
-use crate::proxy::xml::Element;
+use crate::public_access::is_public;
+use crate::xml::Element;
 
 /// A header of responses about lifecycle rules. Terraform polls until it appears.
 const MINIMUM_SIZE: &str = "x-amz-transition-default-minimum-object-size";
@@ -66,7 +66,7 @@ impl Bucket<'_> {
     /// Whether the server gets the requests for a setting. Only reading is safe to try: a server
     /// that does not know the subresource responds with the list of objects.
     async fn is_for_server(&self, kind: Kind) -> Result<bool, ApiError> {
-        if !kind.may_reach_server(self.cx.account() == self.app.auth.root()) {
+        if !kind.may_reach_server(self.cx.account() == self.app.management_account()) {
             return Ok(false);
         }
         let query = format!("?{}", kind.name);
