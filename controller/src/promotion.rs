@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use hearth_core::Backoff;
 use tokio_util::sync::CancellationToken;
 
 use crate::blobs::Digest;
@@ -17,10 +18,8 @@ use crate::raft::{Consensus, Progress};
 /// five.
 pub(crate) const VOTERS_MAX: usize = 5;
 /// Interval at which learners are checked.
-const EVERY: Duration = Duration::from_millis(250);
-/// Longest interval between checks. The checks back off to it while a learner lacks code or cannot
-/// be promoted.
-const EVERY_MAX: Duration = Duration::from_secs(5);
+/// It grows while a learner lacks code or cannot be promoted.
+const EVERY: Backoff = Backoff::from_millis(250, 5_000);
 
 /// The reason why a learner does not vote yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,9 +62,9 @@ fn before_code(voters: usize, log: Progress) -> Option<PromotionBlocker> {
 /// check (`in_vain`): one that queried a learner for code it lacks, or that failed to promote it.
 fn next_pause(pause: Duration, in_vain: bool) -> Duration {
     if in_vain {
-        pause.saturating_mul(2).min(EVERY_MAX)
+        EVERY.after(pause)
     } else {
-        EVERY
+        EVERY.first
     }
 }
 
@@ -85,7 +84,7 @@ impl LearnerPromoter {
     /// Runs on every controller until `stop`, and acts only on the leader.
     pub(crate) async fn run(self, stop: CancellationToken) {
         let mut seen = BTreeMap::new();
-        let mut pause = EVERY;
+        let mut pause = EVERY.first;
         let mut changes = self.consensus.watch_changes();
         loop {
             let has_learners = !self.consensus.members().learners.is_empty();
@@ -149,10 +148,11 @@ mod tests {
 
     #[test]
     fn a_learner_that_stays_without_code_is_asked_every_five_seconds() {
-        let pauses = std::iter::successors(Some(EVERY), |pause| Some(next_pause(*pause, true)));
+        let pauses =
+            std::iter::successors(Some(EVERY.first), |pause| Some(next_pause(*pause, true)));
         let pauses: Vec<_> = pauses.map(|pause| pause.as_millis()).take(7).collect();
         assert_eq!(pauses, [250, 500, 1_000, 2_000, 4_000, 5_000, 5_000]);
-        assert_eq!(next_pause(EVERY_MAX, false), EVERY);
+        assert_eq!(next_pause(EVERY.limit, false), EVERY.first);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use hearth_aws_protocol::model::{Operation, Protocol};
 use hearth_aws_protocol::protocol::json;
 use hearth_aws_protocol::protocol::query::Form;
 use hearth_aws_protocol::{ApiError, sigv4};
+use hearth_core::Backoff;
 use hearth_core::ids::AccountId;
 use hearth_kit::cloudformation::ResourceTypes;
 use hearth_kit::{
@@ -36,7 +37,10 @@ const ACCOUNTS_AT_A_TIME: usize = 8;
 
 /// The delay before a gateway first rebuilds the timers, and before it first repeats a failed
 /// rebuild. Each further delay is twice as long.
-const TIMERS_DELAY: Duration = Duration::from_secs(2);
+const TIMERS_BACKOFF: Backoff = Backoff {
+    first: Duration::from_secs(2),
+    limit: timers::REBUILD_EVERY,
+};
 
 /// The registry of all services built on `hearth_kit`.
 #[derive(Debug)]
@@ -374,7 +378,7 @@ fn known_accounts(app: &App) -> std::collections::BTreeSet<AccountId> {
 /// Rebuilds the timers of all services and accounts: after the gateway's start, and then
 /// periodically.
 async fn rebuild_timers(app: Arc<App>) {
-    let (mut delay, mut backoff) = (TIMERS_DELAY, TIMERS_DELAY);
+    let (mut delay, mut backoff) = (TIMERS_BACKOFF.first, TIMERS_BACKOFF.first);
     loop {
         tokio::time::sleep(delay).await;
         let rebuilds = futures::stream::iter(known_accounts(&app))
@@ -382,8 +386,8 @@ async fn rebuild_timers(app: Arc<App>) {
             .buffer_unordered(ACCOUNTS_AT_A_TIME);
         let failures: usize = rebuilds.collect::<Vec<_>>().await.into_iter().sum();
         (delay, backoff) = match failures {
-            0 => (timers::REBUILD_EVERY, TIMERS_DELAY),
-            _ => (backoff, (backoff * 2).min(timers::REBUILD_EVERY)),
+            0 => (timers::REBUILD_EVERY, TIMERS_BACKOFF.first),
+            _ => (backoff, TIMERS_BACKOFF.after(backoff)),
         };
     }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use hearth_core::Backoff;
 use hearth_proto::internal::v1 as pb;
 use openraft::ReadPolicy;
 use openraft::async_runtime::Instant as _;
@@ -25,8 +26,7 @@ use super::watcher::Leadership;
 /// leader needs a few milliseconds for its first heartbeats, and an election takes several hundred.
 /// A change of leader ends the pause early, so a long pause adds latency only when the same leader
 /// regains its quorum.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LAST_PAUSE: Duration = Duration::from_millis(250);
+const BACKOFF: Backoff = Backoff::from_millis(2, 250);
 /// How long to keep waiting for a forwarded request's response after another node has become
 /// leader.
 const LAST_WORD: Duration = Duration::from_millis(100);
@@ -65,7 +65,7 @@ struct RetrySchedule {
 impl RetrySchedule {
     fn new(leadership: watch::Receiver<Leadership>) -> Self {
         Self {
-            pause: FIRST_PAUSE,
+            pause: BACKOFF.first,
             tried: Leadership::default(),
             leadership,
         }
@@ -92,8 +92,8 @@ impl RetrySchedule {
         let is_other = |now: &Leadership| now.leader.is_some() && now != tried;
         let other = tokio::time::timeout(self.pause, self.leadership.wait_for(is_other)).await;
         self.pause = match other {
-            Ok(Ok(_)) => FIRST_PAUSE,
-            Ok(Err(_)) | Err(_) => (self.pause * 2).min(LAST_PAUSE),
+            Ok(Ok(_)) => BACKOFF.first,
+            Ok(Err(_)) | Err(_) => BACKOFF.after(self.pause),
         };
     }
 }
@@ -464,12 +464,12 @@ mod tests {
 
         sender.send_replace(led_by(Some(1)));
         tries.wait_for_leader(&stop).await;
-        let short = tokio::time::timeout(2 * FIRST_PAUSE, tries.pause()).await;
+        let short = tokio::time::timeout(2 * BACKOFF.first, tries.pause()).await;
         assert!(short.is_ok(), "the first pause is long");
         for _ in 0..8 {
             tries.pause().await;
         }
-        let long = tokio::time::timeout(LAST_PAUSE / 2, tries.pause()).await;
+        let long = tokio::time::timeout(BACKOFF.limit / 2, tries.pause()).await;
         assert!(long.is_err(), "the tenth pause is short");
 
         sender.send_replace(led_by(Some(2)));

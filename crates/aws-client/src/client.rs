@@ -30,7 +30,7 @@ use tracing::debug;
 use crate::error::ServiceError;
 use crate::error_response;
 use crate::options::{EndpointOptions, ServicesOptionsError};
-use crate::retry::BACKOFF;
+use crate::retry::{ATTEMPTS, BACKOFF};
 use crate::role::Sender;
 use crate::service::Service;
 use crate::storage_node::StorageNodeClient;
@@ -301,7 +301,8 @@ impl Client {
     ) -> Result<T, ServiceError> {
         let understand = &understand;
         retry(
-            &BACKOFF,
+            BACKOFF,
+            ATTEMPTS,
             &*self.random,
             ServiceError::is_retryable,
             || async move {
@@ -334,7 +335,14 @@ impl Client {
                 error_response::rejected(service, failure.status, &failure.code, &failure.message)
             })
         };
-        retry(&BACKOFF, &*self.random, ServiceError::is_retryable, attempt).await
+        retry(
+            BACKOFF,
+            ATTEMPTS,
+            &*self.random,
+            ServiceError::is_retryable,
+            attempt,
+        )
+        .await
     }
 
     /// Sends a request to an endpoint, and waits for the head of the response.

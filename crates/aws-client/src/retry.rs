@@ -1,16 +1,11 @@
-//! Retryable errors and the retry schedule. Backoff and jitter are implemented in `hearth_node`.
+//! Retryable errors and the retry schedule.
 
-use std::time::Duration;
-
-use hearth_node::grpc::Backoff;
+use hearth_core::Backoff;
 
 /// The schedule: three attempts, like AWS's own clients. The pauses between them are at most 100 ms
 /// and 200 ms, because an event's completion waits for the call.
-pub(crate) const BACKOFF: Backoff = Backoff {
-    first: Duration::from_millis(100),
-    limit: Duration::from_secs(1),
-    attempts: 3,
-};
+pub(crate) const BACKOFF: Backoff = Backoff::from_millis(100, 1_000);
+pub(crate) const ATTEMPTS: u32 = 3;
 
 /// Error codes for throttling and server errors, which are retried whatever the HTTP status is. The
 /// list has the codes that AWS's SDKs retry, SQS's own codes, and the per-event codes that
@@ -76,8 +71,8 @@ mod tests {
     #[test]
     fn pauses_are_short_and_two() {
         for random_bits in [0, 7, u64::MAX] {
-            let pauses: Vec<_> = (1..=3)
-                .map_while(|failed| BACKOFF.delay(failed, random_bits))
+            let pauses: Vec<_> = (0..ATTEMPTS - 1)
+                .map(|earlier| BACKOFF.jittered(earlier, random_bits))
                 .collect();
             assert_eq!(pauses.len(), 2);
             assert!((50..=100).contains(&pauses[0].as_millis()));

@@ -6,6 +6,7 @@ pub mod account;
 pub mod architecture;
 pub mod arn;
 pub mod attached;
+mod backoff;
 pub mod capacity;
 pub mod control;
 pub mod custom_domains;
@@ -43,5 +44,6 @@ pub mod vpc;
 pub mod worker_health;
 
 pub use arn::Arn;
+pub use backoff::Backoff;
 pub use error::{Error, ErrorCode, Result};
 pub use hearth_bounded::{self as bounded, json};

@@ -21,6 +21,7 @@
 //! ([`HeartbeatInterval`]). A thousand workers with ten heartbeats a second each would keep a core
 //! busy with nothing else.
 
+use crate::Backoff;
 use crate::ids::{MonotonicMs, NodeId};
 
 /// The shortest interval between a worker's heartbeats to a gateway, in milliseconds. Workers use
@@ -105,12 +106,9 @@ const RECENT_MS: u64 = 1_000;
 /// in milliseconds.
 const EXCUSED_MAX_MS: u64 = 1_000;
 
-/// How long an ejected worker must look healthy before it gets probe invocations, in milliseconds.
+/// How long an ejected worker must look healthy before it gets probe invocations.
 /// The time doubles each time the worker is ejected again.
-const REST_MS: u64 = 250;
-
-/// The upper bound of `REST_MS` after its doublings, in milliseconds.
-const REST_MAX_MS: u64 = 8_000;
+const REST: Backoff = Backoff::from_millis(250, 8_000);
 
 /// The time that a worker must be healthy while it is probed, before the gateway trusts it again.
 /// Milliseconds.
@@ -372,8 +370,8 @@ impl HealthRecord {
     }
 
     fn is_rested(&self, now: MonotonicMs) -> bool {
-        let doublings = self.relapses.saturating_sub(1).min(16);
-        self.well_since.is_some() && self.well_ms(now) >= (REST_MS << doublings).min(REST_MAX_MS)
+        let doublings = self.relapses.saturating_sub(1);
+        self.well_since.is_some() && self.well_ms(now) >= REST.delay_ms(doublings)
     }
 
     fn eject(&mut self, now: MonotonicMs) {
@@ -529,7 +527,7 @@ mod tests {
     fn a_worker_that_is_well_again_is_probed_and_then_trusted() {
         let mut two = WorkerPair::new();
         assert_eq!(two.until(WorkerHealth::Ejected, 300), 0);
-        assert_eq!(two.until(WorkerHealth::Probing, 0), REST_MS);
+        assert_eq!(two.until(WorkerHealth::Probing, 0), REST.delay_ms(0));
         assert_eq!(two.until(WorkerHealth::Healthy, 0), PROBE_MS);
     }
 
@@ -549,7 +547,7 @@ mod tests {
             two.now = two.now.plus(50);
         }
         two.until(WorkerHealth::Ejected, 300);
-        assert_eq!(two.until(WorkerHealth::Probing, 0), REST_MS);
+        assert_eq!(two.until(WorkerHealth::Probing, 0), REST.delay_ms(0));
     }
 
     #[test]

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use hearth_core::Backoff;
 use hearth_kit::cloudformation::{
     ResourceFuture, ResourceJob, ResourceType, StackInfo, reconcile_tags,
 };
@@ -26,9 +26,9 @@ use crate::{dynamic, import, nested, ownership};
 
 /// The maximum number of concurrent changes.
 pub(crate) const CONCURRENT_MAX: usize = 24;
-/// The maximum attempts for a retryable change, and the initial backoff.
+/// The maximum attempts for a retryable change, and the backoff between them.
 const ATTEMPTS: u32 = 6;
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const BACKOFF: Backoff = Backoff::from_millis(250, 4_000);
 /// The reason in the event about a replacement.
 const REPLACING: &str =
     "Requested update requires the creation of a new physical resource; hence creating one.";
@@ -438,16 +438,14 @@ impl OperationRun<'_> {
         job: &'j ResourceJob<'j>,
         act: for<'a> fn(&'a ResourceJob<'a>) -> ResourceFuture<'a, T>,
     ) -> Result<T, CallError> {
-        let mut pause = FIRST_PAUSE;
-        for _ in 1..ATTEMPTS {
+        for earlier in 0..ATTEMPTS - 1 {
             match act(job).await {
                 // Do not retry status 501, which means that the server lacks the feature.
                 Err(failure) if failure.is_retryable() && failure.status != 501 => {
-                    self.cx.platform.wait(pause).await;
+                    self.cx.platform.wait(BACKOFF.delay(earlier)).await;
                     if let Some(journal) = &job.cx.journal {
                         self.cx.undo(journal).await?;
                     }
-                    pause *= 2;
                 }
                 result => return result,
             }

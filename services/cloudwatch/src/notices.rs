@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hearth_core::Arn;
 use hearth_core::store::JsonBody;
+use hearth_core::{Arn, Backoff};
 use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::requests::BusEvent;
 use hearth_kit::{CallError, Context, Error, Target, TargetMessage};
@@ -29,7 +29,7 @@ const AFTER_FAILURE: Duration = Duration::from_secs(5);
 /// The maximum number of attempts per notification. The delay between them doubles, up to five
 /// minutes.
 const ATTEMPTS_MAX: u32 = 20;
-const PAUSE_MAX_S: u64 = 300;
+const BACKOFF: Backoff = Backoff::from_millis(2_000, 300_000);
 /// The service principal that a Lambda function's resource policy must allow, so that alarms can
 /// invoke the function. Source:
 /// <https://docs.aws.amazon.com/AmazonCloudWatch/latest/monitoring/alarms-and-actions-Lambda.html>
@@ -149,7 +149,7 @@ fn delivery_outcome(result: Result<(), CallError>, number: u32) -> DeliveryOutco
     match result {
         Ok(()) => DeliveryOutcome::Done,
         Err(failure) if failure.is_retryable() && number < ATTEMPTS_MAX => DeliveryOutcome::Retry {
-            after: Duration::from_secs(PAUSE_MAX_S.min(1_u64 << number.min(16))),
+            after: BACKOFF.delay(number.saturating_sub(1)),
             reason: failure.to_string(),
         },
         Err(failure) => DeliveryOutcome::Failed {

@@ -2,6 +2,7 @@
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use hearth_aws_protocol::types::Blob;
+use hearth_core::Backoff;
 use hearth_kit::{Context, Error, StoredDocument};
 use hearth_node::blocking;
 use hearth_node::slots::Slots;
@@ -26,7 +27,7 @@ const AT_A_TIME: usize = 8;
 /// out your user for one second. The lockout duration then doubles after each additional one failed
 /// attempt, up to a maximum of approximately 15 minutes."
 const FREE_FAILURES: u32 = 5;
-const WAIT_MAX_MS: u64 = 900_000;
+const LOCKOUT: Backoff = Backoff::from_millis(1_000, 900_000);
 
 /// The characters that count as symbols.
 const SYMBOLS: &str = "^$*.[]{}()?\"!@#%&/\\,><':;|_~`=+- ";
@@ -161,8 +162,7 @@ pub(crate) async fn is_correct(
 /// Whether the user is locked out after wrong passwords.
 pub(crate) fn is_locked_out(failures: FailedAttempts, now_ms: u64) -> bool {
     let more = failures.count.saturating_sub(FREE_FAILURES);
-    let wait_ms = 1_000_u64.saturating_mul(1 << more.min(20));
-    let wait_ms = wait_ms.min(WAIT_MAX_MS);
+    let wait_ms = LOCKOUT.delay_ms(more);
     failures.count >= FREE_FAILURES && now_ms < failures.last_ms.saturating_add(wait_ms)
 }
 
@@ -279,7 +279,7 @@ mod tests {
 
     #[test]
     fn the_wait_after_wrong_passwords_doubles() {
-        for (count, wait_ms) in [(4, 0), (5, 1_000), (6, 2_000), (40, WAIT_MAX_MS)] {
+        for (count, wait_ms) in [(4, 0), (5, 1_000), (6, 2_000), (40, 900_000)] {
             let failures = FailedAttempts { count, last_ms: 10 };
             assert!(!is_locked_out(failures, 10 + wait_ms), "{count}");
             assert_eq!(is_locked_out(failures, 9 + wait_ms), wait_ms > 0, "{count}");

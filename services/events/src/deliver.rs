@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use hearth_core::Arn;
 use hearth_core::store::JsonBody;
+use hearth_core::{Arn, Backoff};
 use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::requests::MessageAttribute;
 use hearth_kit::{AccessQuery, CallError, Context, Error, TargetMessage};
@@ -21,9 +21,9 @@ use crate::{MODEL, PRINCIPAL, connections, http, metrics, replays, schedules};
 /// The default number of retries in a target's retry policy.
 const ATTEMPTS_DEFAULT: u32 = 185;
 const AGE_DEFAULT: Duration = Duration::from_hours(24);
-/// The maximum delay between two delivery attempts. With this cap, the default 185 retries take
+/// The delay between two delivery attempts. With this limit, the default 185 retries take
 /// about a day.
-const PAUSE_MAX: Duration = Duration::from_secs(480);
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 480_000);
 /// The retry delay after a dead-letter queue did not respond.
 const AFTER_DEAD_LETTERS: Duration = Duration::from_secs(20);
 /// The maximum number of buses that one event may pass through. The limit is Hearth's own: it
@@ -180,7 +180,7 @@ impl TargetDelivery<'_> {
         let retries = provided(policy.maximum_retry_attempts).unwrap_or(ATTEMPTS_DEFAULT);
         let age = provided(policy.maximum_event_age_in_seconds);
         let age = age.map_or(AGE_DEFAULT, |seconds| Duration::from_secs(seconds.into()));
-        let pause = pause(attempt.number);
+        let pause = BACKOFF.delay(attempt.number.saturating_sub(1));
         let exhausted = if !failure.is_retryable() {
             None
         } else if attempt.number > retries {
@@ -339,10 +339,4 @@ impl TargetDelivery<'_> {
         };
         Ok(publish(&home, &bus.name, &event, &way).await?)
     }
-}
-
-/// Returns the delay after an attempt: 1 s, 2 s, 4 s and so on.
-fn pause(attempt: u32) -> Duration {
-    let seconds = 1_u64 << attempt.saturating_sub(1).min(16);
-    Duration::from_secs(seconds).min(PAUSE_MAX)
 }

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use hearth_aws_protocol::ApiError;
-use hearth_core::Arn;
 use hearth_core::store::JsonBody;
+use hearth_core::{Arn, Backoff};
 use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::requests::Invoke;
 use hearth_kit::{CallError, Context, TargetMessage};
@@ -24,8 +24,7 @@ use super::errors::invalid;
 const PRINCIPAL: &str = "logs.amazonaws.com";
 /// How long a delivery is retried, as on AWS.
 const TRIED: Duration = Duration::from_hours(24);
-/// The maximum delay between attempts. The first delay is a second, and each one doubles.
-const PAUSE_MAX_S: u64 = 300;
+const BACKOFF: Backoff = Backoff::from_millis(2_000, 300_000);
 
 /// The target to which a subscription filter sends log events.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,7 +130,7 @@ pub(super) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
             Err(failure) if failure.is_not_found() => DeliveryOutcome::dropped(failure),
             Err(failure) if failure.is_retryable() && attempt.age < TRIED => {
                 DeliveryOutcome::Retry {
-                    after: Duration::from_secs(PAUSE_MAX_S.min(1_u64 << attempt.number.min(16))),
+                    after: BACKOFF.delay(attempt.number.saturating_sub(1)),
                     reason: failure.to_string(),
                 }
             }

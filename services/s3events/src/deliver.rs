@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, TryStreamExt as _};
-use hearth_core::Arn;
 use hearth_core::store::JsonBody;
+use hearth_core::{Arn, Backoff};
 use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::requests::{GetQueueAttributes, GetTopicAttributes, Invoke};
 use hearth_kit::{CallError, Context, Error, Target, TargetMessage};
@@ -33,8 +33,7 @@ const GIVE_UP: Duration = Duration::from_hours(24);
 /// The maximum duration of a restore: "Bulk retrievals: 5-12 hours", "Deep Archive: within 48
 /// hours".
 const RESTORATION_MAX: Duration = Duration::from_hours(72);
-/// The maximum delay between attempts.
-const PAUSE_MAX: Duration = Duration::from_mins(10);
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 600_000);
 
 /// The metadata that is stored with the queued delivery of an S3 event.
 #[derive(Serialize, Deserialize)]
@@ -130,9 +129,8 @@ pub(crate) fn deliver<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
         if is_over {
             return failed(failure.to_string());
         }
-        let pause = Duration::from_secs(1) * 2_u32.saturating_pow(attempt.number.min(16) - 1);
         DeliveryOutcome::Retry {
-            after: pause.min(PAUSE_MAX),
+            after: BACKOFF.delay(attempt.number.saturating_sub(1)),
             reason: failure.to_string(),
         }
     })

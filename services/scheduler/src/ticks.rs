@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use hearth_core::Backoff;
 use hearth_core::store::JsonBody;
 use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::requests::MessageAttribute;
@@ -30,8 +31,8 @@ const STORED_WITHIN: Duration = Duration::from_mins(1);
 const SOON: Duration = Duration::from_millis(50);
 /// The retry delay after the document store or the message log did not respond.
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
-/// The maximum delay between two attempts to call a target, in seconds.
-const PAUSE_MAX_S: u64 = 300;
+/// The delay between two attempts to call a target.
+const BACKOFF: Backoff = Backoff::from_millis(2_000, 300_000);
 
 /// The kind and metadata of a delivery that the Scheduler queues in the message log.
 #[derive(Debug, Serialize, Deserialize)]
@@ -293,11 +294,11 @@ impl TargetCall {
     /// the retry policy is exhausted.
     fn retry(&self, cx: &Context, failure: &CallError, number: u32) -> Option<Duration> {
         let (age_s, retries) = targets::retries(&self.target);
-        let seconds = PAUSE_MAX_S.min(1 << number.min(16));
+        let delay = BACKOFF.delay(number.saturating_sub(1));
         let age_ms = cx.platform.unix_ms().saturating_sub(self.at_ms);
-        let is_young = age_ms / 1_000 + seconds <= u64::try_from(age_s).unwrap_or_default();
+        let is_young = age_ms / 1_000 + delay.as_secs() <= u64::try_from(age_s).unwrap_or_default();
         let has_left = number <= u32::try_from(retries).unwrap_or_default();
-        (failure.is_retryable() && is_young && has_left).then(|| Duration::from_secs(seconds))
+        (failure.is_retryable() && is_young && has_left).then_some(delay)
     }
 
     /// Sends the input of a failed call to the dead-letter queue, with the reason.

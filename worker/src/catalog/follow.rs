@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use hearth_core::Backoff;
 use hearth_core::ids::MonotonicMs;
 use hearth_core::staleness::ControllerFailover;
 use hearth_node::NodeEnv;
@@ -21,9 +22,8 @@ use crate::controllers::Controllers;
 /// second.
 const SILENCE: Duration = Duration::from_secs(4);
 
-/// The maximum and minimum backoff before the next controller is tried.
-const BACKOFF_MAX: Duration = Duration::from_secs(2);
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
+/// The backoff before the next controller is tried.
+const BACKOFF: Backoff = Backoff::from_millis(50, 2_000);
 
 /// The largest accepted update in bytes, which has room for many function documents.
 const UPDATE_MAX_BYTES: usize = 64 << 20;
@@ -44,7 +44,7 @@ pub(crate) async fn run(
     node_env: NodeEnv,
     token: CancellationToken,
 ) {
-    let mut pause = BACKOFF_MIN;
+    let mut pause = BACKOFF.first;
     let mut leaving = ControllerFailover::default();
     let mut last = String::new();
     while !token.is_cancelled() {
@@ -59,7 +59,7 @@ pub(crate) async fn run(
                 ended = following => ended,
             };
             match ended {
-                Ok(()) => pause = BACKOFF_MIN,
+                Ok(()) => pause = BACKOFF.first,
                 Err(error) => info!(%controller, error, "the catalog stream cannot be opened"),
             }
             last = controller;
@@ -68,7 +68,7 @@ pub(crate) async fn run(
             () = token.cancelled() => return,
             () = tokio::time::sleep(pause) => {}
         }
-        pause = (pause * 2).min(BACKOFF_MAX);
+        pause = BACKOFF.after(pause);
     }
 }
 

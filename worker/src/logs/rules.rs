@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use hearth_core::Backoff;
 use hearth_core::ids::AccountId;
 use hearth_core::logs::records::RecordGroup;
 use hearth_core::logs::{GroupName, LogGroupRule, RetentionDays};
@@ -25,8 +26,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two requests for the rules of all groups.
 const REQUEST_INTERVAL_MS: u64 = 60_000;
 
-/// The backoff after the first failed request. It doubles with each further failure.
-const RETRY_MS: u64 = 1_000;
+/// The backoff after a failed request.
+const BACKOFF: Backoff = Backoff::from_millis(1_000, REQUEST_INTERVAL_MS);
 
 /// The maximum number of groups in one request, which is the controllers' limit.
 const PART: usize = 1_000;
@@ -58,9 +59,9 @@ impl RefreshSchedule {
     }
 
     fn on_failure(&mut self, now_ms: u64) {
-        let pause_ms = RETRY_MS << self.failures.min(6);
+        let pause_ms = BACKOFF.delay_ms(self.failures);
         self.failures = self.failures.saturating_add(1);
-        self.due_ms = now_ms.saturating_add(pause_ms.min(REQUEST_INTERVAL_MS));
+        self.due_ms = now_ms.saturating_add(pause_ms);
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use hearth_core::Backoff;
 use hearth_core::function::FunctionConfig;
 use hearth_core::ids::MonotonicMs;
 use hearth_core::limits::SANDBOX_PIDS;
@@ -55,8 +56,8 @@ const EVERY: Duration = Duration::from_secs(1);
 /// Those starts have priority over refilling.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
 
-/// The backoff after a failure. It doubles up to 64 times this value.
-const PAUSE_MS: u64 = 1_000;
+/// The backoff after a failure.
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 64_000);
 
 /// The maximum number of kinds of prepared sandboxes that are tracked. A new kind replaces the
 /// least requested one.
@@ -540,7 +541,7 @@ impl Engine {
                 if group.failures == 0 {
                     warn!(runtime = id.runtime, %error, "a sandbox could not be prepared");
                 }
-                group.not_before = now.plus(PAUSE_MS << group.failures.min(6));
+                group.not_before = now.plus(BACKOFF.delay_ms(group.failures));
                 group.failures = group.failures.saturating_add(1);
             }
         }

@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
+use hearth_core::Backoff;
 use hearth_core::ids::{MonotonicMs, PoolKey};
 use hearth_proto::internal::v1 as pb;
 
@@ -21,9 +22,8 @@ pub(super) const NOT_STARTED: &str = "An execution environment could not be star
 /// The status reason of provisioned concurrency when other sandboxes hold all the memory.
 const NO_MEMORY: &str = "No memory is free for another execution environment.";
 
-/// The backoff before a sandbox is recreated after a failed attempt. It doubles up to the maximum.
-const PAUSE_MIN_MS: u64 = 1_000;
-const PAUSE_MAX_MS: u64 = 60_000;
+/// The backoff before a sandbox is recreated after a failed attempt.
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 60_000);
 /// The maximum number of provisioned sandboxes that one reconciliation pass starts for each
 /// version. The next pass starts more.
 const STARTING_MAX: u32 = 64;
@@ -51,15 +51,14 @@ impl ProvisioningState {
         if !std::mem::replace(&mut self.is_counted, true) {
             self.failures = self.failures.saturating_add(1);
         }
-        let doubled = PAUSE_MIN_MS << self.failures.saturating_sub(1).min(16);
-        self.not_before = now.plus(doubled.min(PAUSE_MAX_MS));
+        self.not_before = now.plus(BACKOFF.delay_ms(self.failures.saturating_sub(1)));
         self.failure = Some(why.to_owned());
     }
 
     /// Records that there was no memory for a sandbox. The worker retries often, because other
     /// sandboxes soon use any memory that becomes free.
     fn on_no_memory(&mut self, now: MonotonicMs) {
-        self.no_memory_until = now.plus(PAUSE_MIN_MS);
+        self.no_memory_until = now.plus(BACKOFF.delay_ms(0));
         self.failure = Some(NO_MEMORY.to_owned());
     }
 

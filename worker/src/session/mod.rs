@@ -11,9 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
+use hearth_core::Backoff;
 use hearth_core::ids::{GrantSequence, Incarnation, MonotonicMs};
 use hearth_core::permits::{Grant, RenewalReply, ShrinkRequest, ShrinkResponse};
-use hearth_node::grpc::{Backoff, with_deadline};
+use hearth_node::grpc::with_deadline;
 use hearth_node::health::Health;
 use hearth_proto::convert::required_pool;
 use hearth_proto::internal::v1 as pb;
@@ -46,11 +47,7 @@ const REPORTS: usize = 256;
 /// The backoff between rounds of asking all controllers for the leader. An election takes a second
 /// or more. The pauses must stay well below two seconds, because a new leader tells gateways to
 /// stop using a worker that has been silent for that long.
-const SEARCH: Backoff = Backoff {
-    first: Duration::from_millis(50),
-    limit: Duration::from_millis(500),
-    attempts: u32::MAX,
-};
+const SEARCH: Backoff = Backoff::from_millis(50, 500);
 
 /// The information that the worker reports about itself.
 #[derive(Debug, Clone)]
@@ -145,10 +142,8 @@ pub(crate) async fn run(
                 SessionEnd::Left => return,
             }
         }
+        let pause = SEARCH.jittered(failed, node_env.random.u64());
         failed = failed.saturating_add(1);
-        let pause = SEARCH
-            .delay(failed, node_env.random.u64())
-            .unwrap_or(SEARCH.limit);
         tokio::select! {
             () = token.cancelled() => return,
             () = tokio::time::sleep(pause) => {}

@@ -19,6 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use aws_lc_rs::hmac;
 use files::EncryptedFile;
 pub(crate) use files::PlainDir;
+use hearth_core::Backoff;
 use hearth_core::ids::VersionKey;
 use hearth_node::NodeEnv;
 use slots::TemplateSlots;
@@ -32,8 +33,8 @@ use crate::sandbox::driver::SHARED_MEMORY;
 /// The places for decrypted snapshots. The tmpfs with the most free space is used.
 const MEMORY_DIRS: [&str; 2] = ["/run/hearth", "/dev/shm"];
 
-/// The longest pause between two builds for one version.
-const PAUSE_MAX_MS: u64 = 600_000;
+/// The pause between two builds for one version. Each build doubles it twice.
+const BACKOFF: Backoff = Backoff::from_millis(1_000, 600_000);
 
 /// The call of the Runtime API in which a snapshot's runtime waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,8 +141,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Returns the pause after a version's build. It grows, because a build runs the function's code,
 /// and snapshots that keep failing or evicting each other must not double each cold start.
 fn pause_ms(earlier_builds: u32) -> u64 {
-    let seconds = 4_u64.saturating_pow(earlier_builds);
-    seconds.saturating_mul(1_000).min(PAUSE_MAX_MS)
+    BACKOFF.delay_ms(earlier_builds.saturating_mul(2))
 }
 
 impl SnapshotStore {
@@ -507,6 +507,6 @@ mod tests {
 
     #[test]
     fn the_pause_between_builds_grows_to_a_limit() {
-        assert_eq!([0, 2, 99].map(pause_ms), [1_000, 16_000, PAUSE_MAX_MS]);
+        assert_eq!([0, 2, 99].map(pause_ms), [1_000, 16_000, 600_000]);
     }
 }

@@ -26,7 +26,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
 use super::plan::{ClusterPlan, Role};
-use super::supervise::{BACKOFF_MAX, BACKOFF_MIN, STEADY_MS, end_child};
+use super::supervise::{BACKOFF, STEADY_MS, end_child};
 use super::{configs, logs};
 use crate::cli::UpArgs;
 use crate::role;
@@ -199,7 +199,7 @@ impl StorageProcessLauncher {
 
     /// Restarts the child process whenever it exits, until `stop`.
     async fn supervise(mut self, first: Child, stop: CancellationToken, node_env: NodeEnv) {
-        let (mut launched, mut pause) = (Ok(first), BACKOFF_MIN);
+        let (mut launched, mut pause) = (Ok(first), BACKOFF.first);
         loop {
             let started = node_env.clock.monotonic_ms();
             match launched {
@@ -216,7 +216,7 @@ impl StorageProcessLauncher {
                 Err(error) => error!("the storage cannot start: {error:#}"),
             }
             if node_env.clock.monotonic_ms().saturating_sub(started) > STEADY_MS {
-                pause = BACKOFF_MIN;
+                pause = BACKOFF.first;
             }
             let again = async {
                 tokio::time::sleep(pause).await;
@@ -225,7 +225,7 @@ impl StorageProcessLauncher {
             let Some(next) = stop.run_until_cancelled(again).await else {
                 return;
             };
-            (launched, pause) = (next, (pause * 2).min(BACKOFF_MAX));
+            (launched, pause) = (next, BACKOFF.after(pause));
         }
     }
 }

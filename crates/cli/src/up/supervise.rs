@@ -7,6 +7,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use hearth_core::Backoff;
 use hearth_node::NodeEnv;
 use hearth_node::credentials::ClusterKey;
 use tokio::process::{Child, Command};
@@ -26,9 +27,8 @@ const THREADS_VAR: &str = "TOKIO_WORKER_THREADS";
 
 /// A node that has run for at least this long is restarted without backoff when it exits.
 pub(super) const STEADY_MS: u64 = 10_000;
-/// The minimum backoff before restarting a node that keeps exiting. `BACKOFF_MAX` is the maximum.
-pub(super) const BACKOFF_MIN: Duration = Duration::from_millis(50);
-pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// The backoff before restarting a node that keeps exiting.
+pub(super) const BACKOFF: Backoff = Backoff::from_millis(50, 5_000);
 
 /// A node as a child process.
 #[derive(Clone, Debug)]
@@ -186,7 +186,7 @@ struct NodeRestarter {
 
 impl NodeRestarter {
     async fn keep(self) {
-        let mut wait = BACKOFF_MIN;
+        let mut wait = BACKOFF.first;
         loop {
             let started = self.node_env.clock.monotonic_ms();
             match self.spawn() {
@@ -207,13 +207,13 @@ impl NodeRestarter {
                 ),
             }
             if self.node_env.clock.monotonic_ms().saturating_sub(started) > STEADY_MS {
-                wait = BACKOFF_MIN;
+                wait = BACKOFF.first;
             }
             tokio::select! {
                 () = self.ending.cancelled() => return,
                 () = tokio::time::sleep(wait) => {}
             }
-            wait = (wait * 2).min(BACKOFF_MAX);
+            wait = BACKOFF.after(wait);
         }
     }
 

@@ -23,7 +23,7 @@ pub use cluster::{
     CLUSTER_ID_HEADER, ClusterIdCheckLayer, ClusterIdCheckService, ClusterIdError,
     ClusterIdInterceptor, ClusterIdentity,
 };
-pub use retry::{Backoff, retry};
+pub use retry::retry;
 pub use server::{Membership, Server, ServerOptions};
 use tonic::Status;
 

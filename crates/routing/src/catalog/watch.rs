@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearth_core::Backoff;
 use hearth_core::account::AccountRecord;
 use hearth_core::function::Function;
 use hearth_core::ids::{Incarnation, MonotonicMs, NodeId};
@@ -28,8 +29,7 @@ use crate::invoke::{Invoker, WorkerAddress};
 /// since controllers send "an update without content every second so that silence means loss".
 const SILENCE: Duration = Duration::from_millis(3_500);
 /// Bounds of the pause before another controller is watched.
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::from_millis(50, 1_000);
 
 /// How long snapshots that are older than the catalog's state are rejected, in milliseconds. That
 /// is enough for a lagging controller to catch up, or for the watch to move to another. If there is
@@ -99,7 +99,7 @@ pub(crate) struct CatalogWatcher {
 
 /// Watches the controllers until the gateway shuts down.
 pub(crate) async fn run(watching: CatalogWatcher, token: CancellationToken) {
-    let mut backoff = BACKOFF_MIN;
+    let mut backoff = BACKOFF.first;
     let mut watched_last = None;
     let mut is_known = false;
     let mut newest = CatalogFreshness::default();
@@ -110,12 +110,12 @@ pub(crate) async fn run(watching: CatalogWatcher, token: CancellationToken) {
         };
         match watched {
             Ok(()) => {
-                backoff = BACKOFF_MIN;
+                backoff = BACKOFF.first;
                 is_known = true;
             }
             Err(status) => {
                 debug!(%status, "the catalog stream closed");
-                backoff = (backoff * 2).min(BACKOFF_MAX);
+                backoff = BACKOFF.after(backoff);
             }
         }
         if is_known {

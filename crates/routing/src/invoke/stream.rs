@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
+use hearth_core::Backoff;
 use hearth_core::ids::{Incarnation, MonotonicMs, PoolKey, VersionKey};
 use hearth_core::worker_health::{HeartbeatInterval, ResponseStats};
 use hearth_link::{IncomingFrames, SILENCE_MAX, Transport};
@@ -26,8 +27,7 @@ use super::tables::WorkerLoadReport;
 use super::worker::Worker;
 
 /// Bounds of the pause between attempts to connect. The pause doubles after each failure.
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(2);
+const BACKOFF: Backoff = Backoff::from_millis(50, 2_000);
 
 /// The time for which frames are still read after a write has failed. They may be the last
 /// responses of a worker that has closed the link.
@@ -35,7 +35,7 @@ const LAST_FRAMES: Duration = Duration::from_millis(250);
 
 /// Keeps the stream open until the worker is removed or the gateway shuts down.
 pub(super) async fn run(invoker: Arc<Invoker>, worker: Arc<Worker>, token: CancellationToken) {
-    let mut backoff = BACKOFF_MIN;
+    let mut backoff = BACKOFF.first;
     // The versions that the worker has reported on the current link.
     let mut known = HashSet::new();
     // Mark the worker as disconnected, which starts the timer after which it counts as unreachable.
@@ -59,10 +59,10 @@ pub(super) async fn run(invoker: Arc<Invoker>, worker: Arc<Worker>, token: Cance
             return;
         }
         let lived = invoker.now().since(began);
-        backoff = if u128::from(lived) > BACKOFF_MAX.as_millis() {
-            BACKOFF_MIN
+        backoff = if u128::from(lived) > BACKOFF.limit.as_millis() {
+            BACKOFF.first
         } else {
-            (backoff * 2).min(BACKOFF_MAX)
+            BACKOFF.after(backoff)
         };
         tokio::select! {
             () = token.cancelled() => break,

@@ -4,6 +4,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use hearth_core::Backoff;
 use hearth_core::limits::SYNC_REQUEST_MAX_BYTES;
 use serde_json::{Map, Value, json};
 use time::OffsetDateTime;
@@ -25,7 +26,7 @@ const AHEAD_BYTES: usize = 2 * SYNC_REQUEST_MAX_BYTES;
 /// The initial prefetch count, while message sizes are unknown.
 const AHEAD_FIRST: usize = 10;
 /// Minimum and maximum backoff after a function error.
-const FAILED_MS: (u64, u64) = (500, 30_000);
+const FAILED: Backoff = Backoff::from_millis(500, 30_000);
 
 /// The names of a message's properties, in the order in which AWS's events list them. Properties
 /// that are not set appear as `null`.
@@ -169,8 +170,7 @@ impl FailureBackoff {
             self.size = self.size.map(|size| size.saturating_mul(2));
             return 0;
         }
-        let (least, max) = FAILED_MS;
-        let pause_ms = least.saturating_mul(1 << self.count.min(20)).min(max);
+        let pause_ms = FAILED.delay_ms(self.count);
         self.count = self.count.saturating_add(1);
         self.size = Some((messages / 2).max(1));
         pause_ms

@@ -12,9 +12,9 @@
 //! position of the shard is before the first record that is not settled.
 
 use std::collections::VecDeque;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use hearth_core::Backoff;
 use hearth_core::ids::{MonotonicMs, UnixMs};
 use hearth_core::limits::SYNC_REQUEST_MAX_BYTES;
 
@@ -35,10 +35,10 @@ const OPEN_MAX: usize = 10_000;
 /// state. Most of them are for the names of a Kafka cluster's bootstrap servers.
 const FRAME_BYTES: usize = 4_096;
 /// Minimum and maximum backoff after a function error. AWS documents none.
-const FAILED_MS: RangeInclusive<u64> = 500..=30_000;
+const FAILED: Backoff = Backoff::from_millis(500, 30_000);
 /// The minimum and maximum backoff after a batch could not be run, because of a throttle or a
 /// system error.
-const REJECTED_MS: RangeInclusive<u64> = 100..=5_000;
+const REJECTED: Backoff = Backoff::from_millis(100, 5_000);
 
 /// The current time on the monotonic clock and on the wall clock.
 #[derive(Clone, Copy, Debug)]
@@ -412,7 +412,7 @@ impl ShardLanes {
                 self.settle(&batch.entries);
             }
             BatchOutcome::Rejected => {
-                batch.due = now.monotonic.plus(pause_ms(REJECTED_MS, batch.rejections));
+                batch.due = now.monotonic.plus(REJECTED.delay_ms(batch.rejections));
                 batch.rejections = batch.rejections.saturating_add(1);
                 self.lanes[lane].batches.push_front(batch);
             }
@@ -432,7 +432,7 @@ impl ShardLanes {
                     self.lanes[lane].batches.push_front(batch);
                     batch = half;
                 } else {
-                    batch.due = now.monotonic.plus(pause_ms(FAILED_MS, batch.attempts));
+                    batch.due = now.monotonic.plus(FAILED.delay_ms(batch.attempts));
                     batch.attempts = batch.attempts.saturating_add(1);
                 }
                 self.lanes[lane].batches.push_front(batch);
@@ -450,12 +450,6 @@ impl ShardLanes {
             (WindowPart::Early | WindowPart::Records, None) => {}
         }
     }
-}
-
-/// Returns a delay that doubles with each previous attempt.
-fn pause_ms(range: RangeInclusive<u64>, before: u32) -> u64 {
-    let (min, max) = range.into_inner();
-    min.saturating_mul(1 << before.min(20)).min(max)
 }
 
 #[cfg(test)]
