@@ -1,9 +1,9 @@
 //! The controllers that this worker knows from its options and from the catalog, with a channel to
 //! each. [`crate::session`] finds the leader among them.
 
-use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use hearth_core::bounded::cache::Cache;
 use hearth_node::NodeEnv;
 use hearth_node::grpc::{ChannelError, ChannelOptions, ClusterChannel, ClusterIdentity, channel};
 
@@ -25,7 +25,7 @@ pub(crate) struct Controllers {
     node_env: NodeEnv,
     options: ChannelOptions,
     identity: ClusterIdentity,
-    channels: Arc<Mutex<HashMap<String, ClusterChannel>>>,
+    channels: Arc<Cache<String, ClusterChannel, CHANNELS_MAX>>,
 }
 
 impl Controllers {
@@ -71,16 +71,8 @@ impl Controllers {
     /// Returns the gRPC channel to a controller. The channel is created on first use and then
     /// cached.
     pub(crate) fn channel(&self, addr: &str) -> Result<ClusterChannel, ChannelError> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(channel) = channels.get(addr) {
-            return Ok(channel.clone());
-        }
-        let created = channel(&self.node_env.net, addr, &self.options, &self.identity)?;
-        if channels.len() >= CHANNELS_MAX {
-            channels.clear();
-        }
-        channels.insert(addr.to_owned(), created.clone());
-        Ok(created)
+        let create = || channel(&self.node_env.net, addr, &self.options, &self.identity);
+        self.channels.get_or_insert_with(addr, create)
     }
 }
 

@@ -1,9 +1,9 @@
 //! Forwards calls from a controller to the leader, for queries that need the leader's soft
 //! (in-memory) state. Commands and linearizable reads are forwarded by the `raft` module instead.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use hearth_core::bounded::cache::Cache;
 use hearth_node::grpc::{self, ChannelOptions, ClusterChannel, ClusterIdentity};
 use hearth_node::net::SharedNet;
 use tonic::{Request, Status};
@@ -23,7 +23,7 @@ pub(crate) struct ControllerChannels {
     net: SharedNet,
     identity: ClusterIdentity,
     options: ChannelOptions,
-    channels: Arc<Mutex<BTreeMap<String, ClusterChannel>>>,
+    channels: Arc<Cache<String, ClusterChannel, CHANNELS_MAX>>,
 }
 
 impl ControllerChannels {
@@ -44,17 +44,10 @@ impl ControllerChannels {
 
     /// Returns a channel to a controller. The channel connects when it is first used.
     pub(crate) fn channel(&self, addr: &str) -> Result<ClusterChannel, Status> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(channel) = channels.get(addr) {
-            return Ok(channel.clone());
-        }
-        let channel = grpc::channel(&self.net, addr, &self.options, &self.identity)
-            .map_err(|error| Status::unavailable(error.to_string()))?;
-        if channels.len() >= CHANNELS_MAX {
-            channels.clear();
-        }
-        channels.insert(addr.to_owned(), channel.clone());
-        Ok(channel)
+        self.channels.get_or_insert_with(addr, || {
+            grpc::channel(&self.net, addr, &self.options, &self.identity)
+                .map_err(|error| Status::unavailable(error.to_string()))
+        })
     }
 
     /// Returns a channel to the leader, unless this is the leader or there is none.

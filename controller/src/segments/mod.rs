@@ -20,6 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use hearth_core::account::AccountRecord;
+use hearth_core::bounded::cache::{Cache, Weighter};
 use hearth_core::ids::{self, AccountId};
 use hearth_core::logs::LogGroup;
 use hearth_core::store::{
@@ -64,42 +65,25 @@ pub(crate) struct SegmentStore {
     blobs: Arc<dyn BlobStore>,
     clock: SharedClock,
     options: SegmentOptions,
-    indexes: Mutex<IndexCache>,
+    indexes: IndexCache,
     /// The indexes for searches. They are much larger, and must not evict those that each sweep reads.
-    indexes_with_ids: Mutex<IndexCache>,
+    indexes_with_ids: IndexCache,
     decoders: Slots,
     /// The accounts whose logs had no space left at the last sweep.
     full_accounts: Mutex<BTreeSet<AccountId>>,
 }
 
-#[derive(Debug, Default)]
-struct IndexCache {
-    indexes: BTreeMap<ids::Digest, Arc<SegmentIndex>>,
-    bytes: usize,
-}
+type IndexCache = Cache<ids::Digest, Arc<SegmentIndex>, CACHE_BYTES, IndexBytes>;
 
-impl IndexCache {
-    fn insert(&mut self, digest: ids::Digest, index: Arc<SegmentIndex>) {
-        let bytes = |index: &SegmentIndex| -> usize {
-            let entries = index.entries.iter();
-            let sizes = entries.map(|one| {
-                ENTRY_BYTES + one.key.len() + one.label.len() + size_of_val(&one.ids[..])
-            });
-            sizes.sum::<usize>() + ENTRY_BYTES
-        };
-        // The order of digests is random. Random eviction suits scans better than LRU does.
-        while self.bytes > CACHE_BYTES {
-            let next = self.indexes.range(digest..).next().map(|(next, _)| *next);
-            let evicted = next.and_then(|next| self.indexes.remove(&next));
-            let Some(evicted) = evicted.or_else(|| Some(self.indexes.pop_first()?.1)) else {
-                break;
-            };
-            self.bytes -= bytes(&evicted);
-        }
-        self.bytes += bytes(&index);
-        if let Some(replaced) = self.indexes.insert(digest, index) {
-            self.bytes -= bytes(&replaced);
-        }
+#[derive(Clone, Default)]
+struct IndexBytes;
+
+impl Weighter<ids::Digest, Arc<SegmentIndex>> for IndexBytes {
+    fn weight(&self, _: &ids::Digest, index: &Arc<SegmentIndex>) -> u64 {
+        let entries = index.entries.iter();
+        let sizes = entries
+            .map(|one| ENTRY_BYTES + one.key.len() + one.label.len() + size_of_val(&one.ids[..]));
+        (sizes.sum::<usize>() + ENTRY_BYTES) as u64
     }
 }
 
@@ -177,8 +161,8 @@ impl SegmentStore {
             blobs,
             clock,
             options,
-            indexes: Mutex::default(),
-            indexes_with_ids: Mutex::default(),
+            indexes: Cache::default(),
+            indexes_with_ids: Cache::default(),
             decoders: Slots::new(DECODERS),
             full_accounts: Mutex::default(),
         }
@@ -267,8 +251,7 @@ impl SegmentStore {
         } else {
             &self.indexes
         };
-        let cached = locked(cache).indexes.get(&info.digest).cloned();
-        if let Some(index) = cached {
+        if let Some(index) = cache.get(&info.digest) {
             return Ok(index);
         }
         let start = read_blob(&*self.blobs, async {
@@ -291,7 +274,7 @@ impl SegmentStore {
                 .for_each(|one| one.ids = Vec::new());
         }
         let index = Arc::new(index);
-        locked(cache).insert(info.digest, Arc::clone(&index));
+        cache.insert(info.digest, Arc::clone(&index));
         Ok(index)
     }
 

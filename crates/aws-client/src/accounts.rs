@@ -66,7 +66,7 @@ impl Services {
         service: Service,
         name: &str,
     ) -> Result<Option<String>, ServiceError> {
-        if let Some(known) = self.arn_scopes.known(service.id()) {
+        if let Some(known) = self.arn_scopes.get(service.id()) {
             return Ok(Some(known));
         }
         let (content_type, target, member, pointer) = match service {
@@ -95,7 +95,8 @@ impl Services {
         let scope = arn.map(Arn::parts);
         let scope = scope.map(|arn| format!("{}:{}", arn.region, arn.account));
         if let Some(scope) = &scope {
-            self.arn_scopes.learn(service.id(), scope.clone());
+            self.arn_scopes
+                .insert(service.id().to_owned(), scope.clone());
         }
         Ok(scope)
     }

@@ -28,7 +28,6 @@ mod error_response;
 mod events;
 mod forward;
 mod kms;
-mod name_cache;
 mod options;
 mod retry;
 mod role;

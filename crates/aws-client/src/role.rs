@@ -69,7 +69,7 @@ impl Services {
         // only on a cache miss.
         let name = format!("{} {} {}", sender.account, sender.role, sender.function);
         let now = self.client.now();
-        if let Some(known) = self.role_keys.known(&name)
+        if let Some(known) = self.role_keys.get(&name)
             && known.until > now
         {
             return Ok(known.key);
@@ -82,7 +82,7 @@ impl Services {
         let understand =
             |response: Vec<u8>| understand(sts, &String::from_utf8_lossy(&response), now);
         let provided = self.client.call(sts, &call, understand).await?;
-        self.role_keys.learn(&name, provided.clone());
+        self.role_keys.insert(name, provided.clone());
         Ok(provided.key)
     }
 }

@@ -4,28 +4,31 @@
 use std::borrow::Cow;
 
 use hearth_core::Arn;
+use hearth_core::bounded::cache::Cache;
 use hearth_kit::{CallError, Target, TargetMessage};
 use hearth_node::NodeEnv;
 
 use crate::client::{Client, Endpoint};
 use crate::error::ServiceError;
 use crate::error_response;
-use crate::name_cache::NameCache;
 use crate::options::{ServicesOptions, ServicesOptionsError};
 use crate::role::{RoleKey, Sender};
 use crate::service::{self, Service};
 use crate::storage_node::StorageNodeClient;
+
+/// The capacity of each cache. An entry needs a few hundred to a few thousand bytes.
+const NAMES_MAX: usize = 1_000;
 
 /// Clients for all services. Each node has one.
 #[derive(Debug)]
 pub struct Services {
     pub(crate) client: Client,
     /// The URLs of queues by their ARNs.
-    pub(crate) queue_urls: NameCache<String>,
+    pub(crate) queue_urls: Cache<String, String, NAMES_MAX>,
     /// The credentials of roles by account, role and function.
-    pub(crate) role_keys: NameCache<RoleKey>,
+    pub(crate) role_keys: Cache<String, RoleKey, NAMES_MAX>,
     /// The region and account in the ARNs of each storage server, by the service's id.
-    pub(crate) arn_scopes: NameCache<String>,
+    pub(crate) arn_scopes: Cache<String, String, NAMES_MAX>,
     endpoints: Vec<Endpoint>,
     /// The operator's account id. It owns all resources on the external endpoints, except for the
     /// buckets, tables and streams of other accounts.
@@ -50,9 +53,9 @@ impl Services {
         });
         Ok(Self {
             client: Client::new(node_env),
-            queue_urls: NameCache::default(),
-            role_keys: NameCache::default(),
-            arn_scopes: NameCache::default(),
+            queue_urls: Cache::default(),
+            role_keys: Cache::default(),
+            arn_scopes: Cache::default(),
             endpoints: endpoints.collect::<Result<_, _>>()?,
             owner: owner.to_owned(),
         })

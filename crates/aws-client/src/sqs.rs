@@ -57,7 +57,7 @@ impl Services {
             };
             queue.call(&request, Duration::ZERO).await.map(drop)
         };
-        let is_cached = self.queue_urls.known(queue_arn).is_some();
+        let is_cached = self.queue_urls.get(queue_arn).is_some();
         match send().await {
             // Retry once if the cached queue URL was not found, because the queue may have been
             // recreated with another URL.
@@ -164,11 +164,11 @@ impl Services {
         };
         if self.is_external(Service::Sqs) {
             let endpoint = self.endpoint_as(Service::Sqs, sender, action, arn).await?;
-            queue.url = match self.queue_urls.known(arn) {
+            queue.url = match self.queue_urls.get(arn) {
                 Some(url) => url,
                 None => {
                     let url = self.queue_url(&endpoint, name).await?;
-                    self.queue_urls.learn(arn, url.clone());
+                    self.queue_urls.insert(arn.to_owned(), url.clone());
                     url
                 }
             };
@@ -225,7 +225,7 @@ impl Queue<'_> {
             .is_err_and(ServiceError::is_queue_not_found)
         {
             // Drop the cached queue URL, because the queue may be recreated with another URL.
-            self.services.queue_urls.forget(self.arn);
+            self.services.queue_urls.remove(self.arn);
         }
         response
     }

@@ -7,8 +7,10 @@
 //! - [`json`] and [`yaml`] parse documents.
 //! - [`regex`] and [`wildcard`] match text.
 //! - [`schema`] bounds the work of a JSON Schema validator.
+//! - [`cache`] bounds what a node remembers.
 //! - [`Allowance`] counts the memory or work of an evaluator.
 
+pub mod cache;
 pub mod java;
 pub mod json;
 pub mod regex;

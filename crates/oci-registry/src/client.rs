@@ -9,13 +9,13 @@
 //!
 //! A token is cached for its repository until a registry rejects it.
 
-use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use hearth_core::bounded::cache::Cache;
 use hearth_core::ids::AccountId;
 use hearth_core::image::Reference;
 use hearth_node::blocking;
@@ -36,12 +36,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REDIRECTS_MAX: usize = 5;
 /// The largest response from a token server, in bytes.
 const TOKEN_MAX_BYTES: usize = 256 * 1024;
-/// The maximum number of cached registry tokens. When it is exceeded, the whole cache is cleared.
-/// That is rare, because few nodes pull from so many repositories within a token's lifetime.
+/// The maximum number of cached registry tokens.
 const TOKENS_MAX: usize = 256;
 
 /// The tokens by host and repository.
-type Tokens = BTreeMap<(String, String), HeaderValue>;
+type Tokens = Cache<(String, String), HeaderValue, TOKENS_MAX>;
 
 /// The size and modification time of the CA file, used to detect that it was replaced. `None` if
 /// there is no file.
@@ -60,7 +59,7 @@ pub struct Registry {
     http: Mutex<Option<(FileStamp, Client)>>,
     /// The cache of bearer tokens. It avoids a token request for each layer of an image, because
     /// token servers limit the rate of requests.
-    tokens: Mutex<Tokens>,
+    tokens: Tokens,
 }
 
 /// One request to one host.
@@ -140,20 +139,8 @@ impl Registry {
         Self {
             options,
             http: Mutex::default(),
-            tokens: Mutex::default(),
+            tokens: Cache::default(),
         }
-    }
-
-    fn tokens(&self) -> MutexGuard<'_, Tokens> {
-        self.tokens.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn keep(&self, question: &RegistryRequest<'_>, token: HeaderValue) {
-        let mut tokens = self.tokens();
-        if tokens.len() >= TOKENS_MAX {
-            tokens.clear();
-        }
-        tokens.insert(question.scope(), token);
     }
 
     fn http(&self, question: &RegistryRequest<'_>) -> Result<Client, RegistryError> {
@@ -190,13 +177,13 @@ impl Registry {
         let url: Url = url
             .parse()
             .map_err(|_| question.protocol("its address is none"))?;
-        let cached = self.tokens().get(&question.scope()).cloned();
+        let cached = self.tokens.get(&question.scope());
         if let Some(token) = cached {
             let response = self.send(question, url.clone(), Some(token)).await?;
             if !is_rejection(response.status()) {
                 return check_status(question, response);
             }
-            self.tokens().remove(&question.scope());
+            self.tokens.remove(&question.scope());
         }
         let first = self.send(question, url.clone(), None).await?;
         let response = if first.status() == StatusCode::UNAUTHORIZED {
@@ -248,7 +235,7 @@ impl Registry {
             (Challenge::Bearer { realm, service }, credentials) => {
                 let url = self.token_url(question, &realm, service.as_deref())?;
                 let token = self.token(question, url, credentials).await?;
-                self.keep(question, token.clone());
+                self.tokens.insert(question.scope(), token.clone());
                 Ok(token)
             }
         }

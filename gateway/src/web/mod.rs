@@ -6,13 +6,13 @@ mod filter;
 mod internal;
 mod thumbprints;
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hearth_aws_protocol::proxy::request::{FORWARDED_FOR, FORWARDED_PROTO};
+use hearth_core::bounded::cache::Cache;
 use hearth_core::ids::AccountId;
 use hearth_core::names::{API_PATH, ClusterNames, FUNCTION_URL_PATH};
 use hearth_iam::TrustedThumbprints;
@@ -60,9 +60,9 @@ pub(crate) struct OutboundClient {
     /// of the cluster's own ports needs a separate client, and all other ports share the client
     /// stored under port 0. Clients are created on demand, because reading the system's
     /// certificates is slow.
-    clients: Mutex<BTreeMap<u16, Client>>,
+    clients: Cache<u16, Client, CLIENTS_MAX>,
     /// The clients for gateways, by `host:port`.
-    relay_clients: Mutex<BTreeMap<String, Client>>,
+    relay_clients: Cache<String, Client, RELAY_CLIENTS_MAX>,
     /// The CA of the gateways, as PEM. It is set only if they serve no plain HTTP.
     relay_ca: OnceLock<String>,
     /// The address by which other gateways reach this one, and the ports that this one listens on.
@@ -154,8 +154,8 @@ impl OutboundClient {
     }
 
     fn relay_client(&self, gateway: &str) -> Result<Client, CallError> {
-        if let Some(client) = lock(&self.relay_clients).get(gateway) {
-            return Ok(client.clone());
+        if let Some(client) = self.relay_clients.get(gateway) {
+            return Ok(client);
         }
         let ca = self.relay_ca.get().map_or("", String::as_str);
         let ca = Certificate::from_pem_bundle(ca.as_bytes()).map_err(unreachable)?;
@@ -165,28 +165,22 @@ impl OutboundClient {
             .http1_only()
             .dns_resolver(GatewayResolver(gateway.to_owned()));
         let client = client.build().map_err(unreachable)?;
-        let mut clients = lock(&self.relay_clients);
-        if clients.len() >= RELAY_CLIENTS_MAX {
-            clients.clear();
-        }
-        clients.insert(gateway.to_owned(), client.clone());
+        self.relay_clients
+            .insert(gateway.to_owned(), client.clone());
         Ok(client)
     }
 
     fn client(&self, port: u16) -> Result<Client, CallError> {
         let is_internal = lock(&self.filter).is_internal_port(port);
         let port = if is_internal { port } else { 0 };
-        if let Some(client) = lock(&self.clients).get(&port) {
-            return Ok(client.clone());
+        if let Some(client) = self.clients.get(&port) {
+            return Ok(client);
         }
         let filter = Arc::clone(&self.filter);
         let client = builder().dns_resolver(FilteringResolver { filter, port });
         let client = client.build().map_err(unreachable)?;
-        let mut clients = lock(&self.clients);
-        if clients.len() >= CLIENTS_MAX {
-            clients.pop_last();
-        }
-        Ok(clients.entry(port).or_insert(client).clone())
+        self.clients.insert(port, client.clone());
+        Ok(client)
     }
 
     /// Sends a request to a server that is trusted by a thumbprint. The connection is not pooled,

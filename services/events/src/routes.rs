@@ -1,8 +1,9 @@
 //! An index of each bus's rules. It is rebuilt after the account's rules change.
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use hearth_core::bounded::cache::Cache;
 use hearth_core::ids::AccountId;
 use hearth_kit::deliveries::DeliveryOutcome;
 use hearth_kit::pattern::{NormalizedEvent, PatternIndex};
@@ -11,8 +12,7 @@ use hearth_kit::{Context, VersionMarker};
 use crate::documents::{Rule, RuleView};
 use crate::{MODEL, metrics};
 
-/// The maximum number of accounts whose rules a gateway caches. When it is exceeded, the whole
-/// cache is cleared.
+/// The maximum number of accounts whose rules a gateway caches.
 const ACCOUNTS_MAX: usize = 1_000;
 
 /// The rules of one bus that are enabled and have an event pattern.
@@ -33,7 +33,7 @@ type RulesByBus = Arc<BTreeMap<String, BusRules>>;
 
 /// A gateway's cache of rules, for each account that has received events.
 #[derive(Debug, Default)]
-pub(crate) struct RuleCache(Mutex<HashMap<AccountId, (VersionMarker, RulesByBus)>>);
+pub(crate) struct RuleCache(Cache<AccountId, (VersionMarker, RulesByBus), ACCOUNTS_MAX>);
 
 impl RuleCache {
     /// Returns the rules of a bus that match an event. A rule that cannot be evaluated counts as a
@@ -66,11 +66,7 @@ impl RuleCache {
     fn buses(&self, cx: &Context) -> RulesByBus {
         let mirror = cx.platform.mirror();
         let mark = mirror.mark::<Rule>(cx.account());
-        let known = |all: &HashMap<AccountId, (VersionMarker, RulesByBus)>| {
-            let (of, buses) = all.get(cx.account())?;
-            (*of == mark).then(|| Arc::clone(buses))
-        };
-        if let Some(buses) = known(&self.0.lock().unwrap_or_else(PoisonError::into_inner)) {
+        if let Some((_, buses)) = self.0.get(cx.account()).filter(|(of, _)| *of == mark) {
             return buses;
         }
         let mut rules: BTreeMap<String, Vec<Arc<RuleView>>> = BTreeMap::new();
@@ -84,11 +80,8 @@ impl RuleCache {
             .into_iter()
             .map(|(name, rules)| (name, BusRules::new(rules)));
         let buses = Arc::new(buses.collect::<BTreeMap<_, _>>());
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if all.len() >= ACCOUNTS_MAX {
-            all.clear();
-        }
-        all.insert(cx.account().clone(), (mark, Arc::clone(&buses)));
+        self.0
+            .insert(cx.account().clone(), (mark, Arc::clone(&buses)));
         buses
     }
 }

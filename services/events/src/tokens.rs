@@ -1,9 +1,7 @@
 //! The OAuth tokens of connections. A gateway caches a token until shortly before it expires, or
 //! until a server rejects it.
 
-use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
-
+use hearth_core::bounded::cache::Cache;
 use hearth_kit::{CallError, Context};
 
 use crate::connections::ConnectionCredentials;
@@ -26,26 +24,19 @@ pub(crate) struct Token {
 /// A gateway's cache of OAuth tokens, keyed by their credentials. Each entry has the time until
 /// which the token may be used.
 #[derive(Default)]
-pub(crate) struct TokenCache(Mutex<HashMap<String, (u64, String)>>);
+pub(crate) struct TokenCache(Cache<String, (u64, String), TOKENS_MAX>);
 
 impl TokenCache {
     fn get(&self, key: &str, now_ms: u64) -> Option<String> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (until_ms, text) = all.get(key)?;
-        (*until_ms > now_ms).then(|| text.clone())
+        let (until_ms, text) = self.0.get(key)?;
+        (until_ms > now_ms).then_some(text)
     }
 
     fn put(&self, key: String, token: &Token, now_ms: u64) {
         let valid_ms = token.valid_s.map(|seconds| seconds.saturating_mul(1_000));
         let used_ms = valid_ms.map_or(USED_MS, |valid| valid.saturating_sub(MARGIN_MS));
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if all.len() >= TOKENS_MAX {
-            all.retain(|_, (until_ms, _)| *until_ms > now_ms);
-        }
-        if all.len() >= TOKENS_MAX {
-            all.clear();
-        }
-        all.insert(key, (now_ms.saturating_add(used_ms), token.text.clone()));
+        self.0
+            .insert(key, (now_ms.saturating_add(used_ms), token.text.clone()));
     }
 }
 
@@ -71,9 +62,7 @@ pub(crate) async fn get(
 
 /// Evicts a client's token because a server rejected it.
 pub(crate) fn forget(cx: &Context, credentials: &ConnectionCredentials) {
-    let tokens = cx.part::<TokenCache>();
-    let mut all = tokens.0.lock().unwrap_or_else(PoisonError::into_inner);
-    all.remove(&key(credentials));
+    cx.part::<TokenCache>().0.remove(&key(credentials));
 }
 
 #[cfg(test)]

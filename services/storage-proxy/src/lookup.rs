@@ -8,6 +8,7 @@ use bytes::Bytes;
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
+use hearth_core::bounded::cache::Cache;
 use hearth_kit::Context;
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
@@ -52,18 +53,18 @@ impl ResourceDescription {
 }
 
 #[derive(Debug, Default)]
-pub struct DescriptionCache(Mutex<Cache>);
+pub struct DescriptionCache(Mutex<Descriptions>);
 
 #[derive(Debug, Default)]
-struct Cache {
+struct Descriptions {
     /// The number of cache invalidations. A description is not cached if this number changed while
     /// it was being fetched, because it may be stale.
     generation: u64,
     /// The descriptions, each with the time at which it was requested.
-    entries: BTreeMap<Resource, (u64, Arc<ResourceDescription>)>,
+    entries: Cache<Resource, (u64, Arc<ResourceDescription>), ENTRIES_MAX>,
 }
 
-fn cache(app: &dyn ProxyHost) -> MutexGuard<'_, Cache> {
+fn cache(app: &dyn ProxyHost) -> MutexGuard<'_, Descriptions> {
     let DescriptionCache(cache) = app.descriptions();
     cache.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -100,7 +101,7 @@ pub(super) async fn describe(
     let generation = {
         let cache = cache(app);
         match cache.entries.get(resource) {
-            Some((at, known)) if now < at + FRESH_MS => return Ok(Arc::clone(known)),
+            Some((at, known)) if now < at + FRESH_MS => return Ok(known),
             _ => cache.generation,
         }
     };
@@ -117,10 +118,7 @@ pub(super) async fn describe(
         Resource::Stream(name) => description.key = stream_key(app, name).await?,
         Resource::Table(_) | Resource::Queue(_) => {}
     }
-    let (description, mut cache) = (Arc::new(description), cache(app));
-    if cache.entries.len() >= ENTRIES_MAX {
-        cache.entries.clear();
-    }
+    let (description, cache) = (Arc::new(description), cache(app));
     if cache.generation == generation {
         let entry = (now, Arc::clone(&description));
         cache.entries.insert(resource.clone(), entry);

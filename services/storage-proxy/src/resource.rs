@@ -9,7 +9,7 @@ use super::RequiredPermission;
 use super::document::invalid;
 
 /// A resource that has tags.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Resource {
     Bucket(String),
     Table(String),

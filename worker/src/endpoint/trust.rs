@@ -2,13 +2,13 @@
 //! adds the CA, and mounts the copies over the originals. So an image keeps its own CAs, and a pack
 //! can be shared by clusters.
 
-use std::collections::HashMap;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use hearth_core::bounded::cache::Cache;
 use hearth_node::blocking;
 use hearth_node::client_tls::trust_store::{BUNDLE_PATHS, JAVA_PATHS, java_store, pem_bundle};
 
@@ -17,7 +17,7 @@ use crate::sandbox::driver::{CERTIFICATE, Mount};
 
 /// The largest trust store that is copied, in bytes. Mozilla's list has about 220 kB.
 const STORE_MAX_BYTES: u64 = 4 << 20;
-/// The maximum number of roots whose trust stores are remembered. A full cache is emptied.
+/// The maximum number of roots whose trust stores are remembered.
 const CACHED_MAX: usize = 4_096;
 /// The option that makes Node.js read the system's trust store, at its first TLS connection.
 /// `NODE_EXTRA_CA_CERTS` is read at every start instead, which costs Node.js 20 about 60 ms.
@@ -70,7 +70,7 @@ type StoreVersion = (u64, i64, Arc<str>);
 /// The trust stores that this worker has written, by their directory.
 #[derive(Debug, Default)]
 pub(super) struct TrustCache {
-    known: Mutex<HashMap<PathBuf, (StoreVersion, Arc<TrustStores>)>>,
+    known: Cache<PathBuf, (StoreVersion, Arc<TrustStores>), CACHED_MAX>,
     writing: Arc<Mutex<()>>,
 }
 
@@ -81,11 +81,10 @@ impl TrustCache {
         request: TrustRequest,
         ca: Arc<str>,
     ) -> io::Result<Arc<TrustStores>> {
-        let known = || self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let root = fs::metadata(&request.root)?;
         let version = (root.ino(), root.ctime_nsec(), Arc::clone(&ca));
-        if let Some((_, stores)) = known().get(&request.dir).filter(|one| one.0 == version) {
-            return Ok(Arc::clone(stores));
+        if let Some((_, stores)) = self.known.get(&request.dir).filter(|one| one.0 == version) {
+            return Ok(stores);
         }
         let (dir, writing) = (request.dir.clone(), Arc::clone(&self.writing));
         let written = blocking::run(move || {
@@ -93,11 +92,7 @@ impl TrustCache {
             write(&request, &ca)
         });
         let stores = Arc::new(written.await.map_err(io::Error::other)??);
-        let mut known = known();
-        if known.len() >= CACHED_MAX {
-            known.clear();
-        }
-        known.insert(dir, (version, Arc::clone(&stores)));
+        self.known.insert(dir, (version, Arc::clone(&stores)));
         Ok(stores)
     }
 }

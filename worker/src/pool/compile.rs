@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use std::{fs, io};
 
+use hearth_core::bounded::cache::Cache;
 use hearth_core::function::FunctionConfig;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::sync::Notify;
@@ -53,8 +54,7 @@ const TMP_MIB: u32 = 512;
 /// the queue runs without byte code.
 const WAITING_MAX: usize = 256;
 
-/// The maximum number of code directories remembered as compiled. When the list is full, it is
-/// cleared as a whole, because a repeated compiler run is cheap.
+/// The maximum number of code directories remembered as compiled.
 const DONE_MAX: usize = 8_192;
 
 /// The number of requests for byte code or a start cache after which it is urgent. More starts are
@@ -68,7 +68,7 @@ const SOURCE_EXTENSION: &str = "py";
 
 /// Whether a directory tree holds a function's code or its layers. This determines its path in the
 /// sandbox.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum TreeRole {
     Code,
     Layers,
@@ -96,7 +96,7 @@ struct Inner {
     waiting: BTreeMap<TreeKey, QueuedTree>,
     /// The directory trees that are already compiled. An entry is valid only as long as its tree
     /// exists, because a tree that is unpacked again has no byte code.
-    done: BTreeMap<TreeKey, Weak<CodeDir>>,
+    done: Cache<TreeKey, Weak<CodeDir>, DONE_MAX>,
 }
 
 impl CompileQueue {
@@ -142,9 +142,6 @@ impl CompileQueue {
                 break (key, tree);
             }
         };
-        if inner.done.len() >= DONE_MAX {
-            inner.done.clear();
-        }
         inner.done.insert(key.clone(), Arc::downgrade(&tree));
         Some((key, tree))
     }
@@ -153,7 +150,7 @@ impl CompileQueue {
     /// no longer marked as done, and is compiled when it is next queued.
     fn on_failed(&self, key: &TreeKey, error: &io::Error) {
         if error.kind() == io::ErrorKind::Other {
-            let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+            let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
             inner.done.remove(key);
         }
     }

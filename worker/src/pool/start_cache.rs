@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join3;
+use hearth_core::bounded::cache::Cache;
 use hearth_core::function::FunctionVersion;
 use hearth_core::ids::{Digest, MonotonicMs, VersionKey};
 use hearth_core::limits::SANDBOX_PIDS;
@@ -48,7 +49,7 @@ const CPU_QUOTA_MILLIS: u32 = 1_000;
 /// The maximum number of queued builds. A build that does not fit is requested again by a start.
 const WAITING_MAX: usize = 256;
 
-/// The maximum number of remembered builds. When the list is full, it is cleared as a whole.
+/// The maximum number of remembered builds.
 const ATTEMPTS_MAX: usize = 32_768;
 
 /// The minimum time between two builds of a cache that failed or was evicted.
@@ -83,7 +84,7 @@ impl BuildQueue {
 #[derive(Debug, Default)]
 struct QueueState {
     waiting: VecDeque<(Digest, VersionKey)>,
-    not_before: HashMap<Digest, MonotonicMs>,
+    not_before: Cache<Digest, MonotonicMs, ATTEMPTS_MAX>,
     /// The number of requests for each build that is queued or running.
     requests: HashMap<Digest, u32>,
 }
@@ -104,12 +105,9 @@ impl QueueState {
                 return true;
             }
         }
-        let is_recent = self.not_before.get(&digest).is_some_and(|at| now < *at);
+        let is_recent = self.not_before.get(&digest).is_some_and(|at| now < at);
         if is_recent || self.waiting.len() >= WAITING_MAX {
             return false;
-        }
-        if self.not_before.len() >= ATTEMPTS_MAX {
-            self.not_before.clear();
         }
         self.not_before.insert(digest, now.plus(RETRY_MS));
         self.requests.entry(digest).or_insert(1);
@@ -221,12 +219,14 @@ impl Engine {
             let outcome = Box::pin(self.build_start_cache(queue, digest, &key)).await;
             debug!(version = %key, ?outcome, "the build of a start cache is complete");
             queue.state().requests.remove(&digest);
-            let not_before = &mut queue.state().not_before;
+            let not_before = &queue.state().not_before;
             match outcome {
                 Ok(BuildOutcome::Empty) => not_before.insert(digest, MonotonicMs(u64::MAX)),
-                Ok(BuildOutcome::Skipped) => not_before.remove(&digest),
-                Ok(BuildOutcome::Built) | Err(_) => None,
-            };
+                Ok(BuildOutcome::Skipped) => {
+                    not_before.remove(&digest);
+                }
+                Ok(BuildOutcome::Built) | Err(_) => {}
+            }
         }
     }
 

@@ -1,10 +1,10 @@
 //! Signing keys. They are derived from a secret, a date, a region and a service. They are cached,
 //! because a derivation takes four HMACs and a client uses one key all day.
 
-use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Arc;
 
+use hearth_bounded::cache::Cache;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
@@ -59,14 +59,12 @@ impl SigningKey {
     }
 }
 
-/// A cache of derived signing keys, with two generations of bounded size. When the young generation
-/// is full, it replaces the old one, which evicts the keys that have not been used since the
-/// previous replacement.
-#[derive(Debug)]
-pub(super) struct KeyCache {
-    capacity: usize,
-    generations: Mutex<[HashMap<String, Entry>; 2]>,
-}
+/// The number of cached signing keys. There is one for each access key and day, of about 400 bytes.
+const KEYS_MAX: usize = 8_192;
+
+/// A cache of derived signing keys.
+#[derive(Debug, Default)]
+pub(super) struct KeyCache(Cache<String, Arc<Entry>, KEYS_MAX>);
 
 #[derive(Debug)]
 struct Entry {
@@ -77,14 +75,6 @@ struct Entry {
 }
 
 impl KeyCache {
-    /// Returns a cache of at most twice `capacity` keys.
-    pub(super) fn new(capacity: usize) -> Self {
-        Self {
-            capacity: capacity.max(1),
-            generations: Mutex::default(),
-        }
-    }
-
     pub(super) fn key(
         &self,
         access_key_id: &str,
@@ -92,32 +82,16 @@ impl KeyCache {
         scope: KeyScope<'_>,
     ) -> SigningKey {
         let name = [access_key_id, scope.date, scope.region, scope.service].join("/");
-        // A panic cannot leave a partial entry, so the entries behind a poisoned lock are valid.
-        let mut generations = self
-            .generations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let [young, old] = &mut *generations;
-        if let Some(entry) = young.get(&name).filter(|entry| entry.secret == *secret) {
+        if let Some(entry) = self.0.get(&name).filter(|entry| entry.secret == *secret) {
             return entry.key.clone();
         }
-        let known = old.remove(&name).filter(|entry| entry.secret == *secret);
-        let entry = known.unwrap_or_else(|| Entry {
+        let key = SigningKey::derive(secret, scope);
+        let entry = Entry {
             secret: secret.clone(),
-            key: SigningKey::derive(secret, scope),
-        });
-        let key = entry.key.clone();
-        if young.len() >= self.capacity {
-            *old = std::mem::take(young);
-        }
-        young.insert(name, entry);
+            key: key.clone(),
+        };
+        self.0.insert(name, Arc::new(entry));
         key
-    }
-
-    #[cfg(test)]
-    fn len(&self) -> usize {
-        let generations = self.generations.lock().unwrap();
-        generations.iter().map(HashMap::len).sum()
     }
 }
 
@@ -142,12 +116,12 @@ mod tests {
 
     #[test]
     fn cache_stays_bounded_and_a_rotated_secret_gets_a_new_key() {
-        let cache = KeyCache::new(8);
+        let cache = KeyCache::default();
         let secret = SecretKey::new("one");
-        for i in 0..100 {
+        for i in 0..=KEYS_MAX {
             cache.key(&format!("AKID{i}"), &secret, SCOPE);
         }
-        assert!(cache.len() <= 16, "{}", cache.len());
+        assert!(cache.0.len() <= KEYS_MAX);
         let first = cache.key("AKID", &secret, SCOPE).sign("");
         assert_eq!(first, cache.key("AKID", &secret, SCOPE).sign(""));
         let rotated = SecretKey::new("two");

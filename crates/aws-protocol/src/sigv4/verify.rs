@@ -16,9 +16,6 @@ use crate::error::ApiError;
 
 /// The maximum client clock skew, in either direction.
 const MAX_SKEW: Duration = Duration::minutes(15);
-/// Capacity of each of the two generations of the signing key cache. There is one signing key per
-/// access key and day, and each takes about 400 bytes.
-const KEY_CACHE_CAPACITY: usize = 4_096;
 /// Maximum length of a region name when any region is accepted. The limit is needed because the
 /// name is stored in the signing key cache before the signature is verified.
 const REGION_MAX_BYTES: usize = 64;
@@ -108,7 +105,7 @@ impl Verifier {
     pub fn new(scope: Scope) -> Self {
         Self {
             scope,
-            keys: KeyCache::new(KEY_CACHE_CAPACITY),
+            keys: KeyCache::default(),
         }
     }
 
@@ -274,7 +271,7 @@ pub fn verify(
 ) -> Result<Identity, ApiError> {
     let verifier = Verifier {
         scope: scope.clone(),
-        keys: KeyCache::new(1),
+        keys: KeyCache::default(),
     };
     verifier.begin(parts, lookup, now)?.finish(body_digest)
 }

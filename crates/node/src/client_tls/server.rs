@@ -1,13 +1,13 @@
 //! The gateway's side of TLS for clients. One port serves both TLS and plaintext, and the first
 //! byte of a connection says which.
 
-use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use hearth_core::bounded::cache::Cache;
 use rcgen::KeyPair;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName};
@@ -27,8 +27,7 @@ use crate::clock::SharedClock;
 use crate::net::NetStream;
 use crate::tls::{provider, rfc3339};
 
-/// The maximum number of cached server certificates. Clients choose the names, so a full cache is
-/// emptied.
+/// The maximum number of cached server certificates. Clients choose the names.
 const CACHED_MAX: usize = 1_024;
 /// The age at which a cached certificate is replaced, long before it expires.
 const CACHED_FOR_MS: u64 = 86_400_000;
@@ -137,27 +136,22 @@ struct Certificates {
     key: KeyPair,
     signer: Arc<dyn SigningKey>,
     /// The signed certificates and the times of their signing, by host name.
-    cache: Mutex<HashMap<Option<String>, CachedCertificate>>,
+    cache: Cache<Option<String>, CachedCertificate, CACHED_MAX>,
     operator: ArcSwapOption<CertifiedKey>,
     clock: SharedClock,
 }
 
 impl Certificates {
     fn issue(&self, host: Option<&str>) -> Option<Arc<CertifiedKey>> {
-        let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         let (name, now_ms) = (host.map(str::to_owned), self.clock.unix_ms());
-        if let Some((certified, signed_ms)) = cache().get(&name)
-            && now_ms.abs_diff(*signed_ms) < CACHED_FOR_MS
+        if let Some((certified, signed_ms)) = self.cache.get(&name)
+            && now_ms.abs_diff(signed_ms) < CACHED_FOR_MS
         {
-            return Some(Arc::clone(certified));
+            return Some(certified);
         }
         let leaf = self.ca.sign(host, &self.key, now_ms).ok()?;
         let certified = Arc::new(CertifiedKey::new(vec![leaf], Arc::clone(&self.signer)));
-        let mut cache = cache();
-        if cache.len() >= CACHED_MAX {
-            cache.clear();
-        }
-        cache.insert(name, (Arc::clone(&certified), now_ms));
+        self.cache.insert(name, (Arc::clone(&certified), now_ms));
         Some(certified)
     }
 }
@@ -222,7 +216,7 @@ impl ServerTls {
             ca,
             key,
             signer: signer.map_err(|error| library(&error))?,
-            cache: Mutex::default(),
+            cache: Cache::default(),
             operator: ArcSwapOption::from_pointee(files.load(clock.unix_ms())?),
             clock: Arc::clone(clock),
         });

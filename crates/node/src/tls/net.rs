@@ -1,14 +1,14 @@
 //! A network with TLS: every connection that a role opens or accepts through it is mutual TLS.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use hearth_core::bounded::cache::Cache;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, ReadBuf};
@@ -364,22 +364,20 @@ async fn linger(mut stream: NetStream) {
 /// The last logged error about each peer, with its time.
 #[derive(Debug, Default)]
 pub(super) struct PeerErrorLog {
-    last: Mutex<BTreeMap<String, (String, u64)>>,
+    last: Cache<String, (String, u64), COMPLAINTS_MAX>,
 }
 
 impl PeerErrorLog {
     fn is_new(&self, peer: &str, reason: &str, now_ms: u64) -> bool {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let output = last
+        let output = self
+            .last
             .get(peer)
             .is_some_and(|(text, at)| text == reason && now_ms < at + COMPLAINT_EVERY_MS);
         if output {
             return false;
         }
-        if last.len() >= COMPLAINTS_MAX {
-            last.clear();
-        }
-        last.insert(peer.to_owned(), (reason.to_owned(), now_ms));
+        self.last
+            .insert(peer.to_owned(), (reason.to_owned(), now_ms));
         true
     }
 }

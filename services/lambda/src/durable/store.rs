@@ -2,10 +2,11 @@
 //! pages. A large page is stored as an encrypted blob. A checkpoint is written in one transaction,
 //! which is rejected on a write conflict.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_aws_protocol::ApiError;
+use hearth_core::bounded::cache::Cache;
 use hearth_core::ids::Digest;
 use hearth_core::store::{Blob, DocumentType};
 use hearth_kit::{Context, NewDocument, StoredDocument, TransactionBuilder, too_many_writers};
@@ -69,25 +70,19 @@ struct CachedExecution {
 /// A cache of the executions that this gateway changed recently, which saves one read per
 /// checkpoint. A stale entry is detected by its document revision.
 #[derive(Debug, Default)]
-pub(crate) struct ExecutionCache(Mutex<Vec<Arc<CachedExecution>>>);
+pub(crate) struct ExecutionCache(Cache<(String, String), Arc<CachedExecution>, KNOWN_MAX>);
 
 impl ExecutionCache {
     fn take(&self, account: &str, key: &str) -> Option<Arc<CachedExecution>> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_it = |one: &Arc<CachedExecution>| one.account == account && one.head.name == key;
-        let place = known.iter().position(is_it)?;
-        Some(known.remove(place))
+        Some(self.0.remove(&(account.to_owned(), key.to_owned()))?.1)
     }
 
     fn put(&self, one: CachedExecution) {
         if one.state.bytes > KNOWN_BYTES_MAX || one.head.value.ended.is_some() {
             return;
         }
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.len() >= KNOWN_MAX {
-            known.remove(0);
-        }
-        known.push(Arc::new(one));
+        let key = (one.account.clone(), one.head.name.clone());
+        self.0.insert(key, Arc::new(one));
     }
 }
 
