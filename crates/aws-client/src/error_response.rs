@@ -2,8 +2,7 @@
 //! XML, truncated, or from an unrelated server. The parser accepts all of these, because an
 //! operator needs every available hint.
 
-use std::borrow::Cow;
-
+use hearth_aws_protocol::xml::first_text;
 use serde_json::Value;
 
 use crate::error::ServiceError;
@@ -54,38 +53,8 @@ fn of_json(text: &str) -> Option<(String, String)> {
 /// Returns the first code and the first message of
 /// `<Error><Code>..</Code><Message>..</Message></Error>`. There may be more text around it.
 fn parse_xml_error(text: &str) -> (String, String) {
-    let element = |name: &str| between(text, name).map_or_else(String::new, unescape);
+    let element = |name: &str| first_text(text, name).unwrap_or_default();
     (element("Code"), element("Message"))
-}
-
-/// Returns the content of the first element with this name. The element must have no attributes,
-/// and it must have a closing tag.
-pub(crate) fn between<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    let (_, rest) = text.split_once(&format!("<{name}>"))?;
-    Some(rest.split_once(&format!("</{name}>"))?.0.trim())
-}
-
-/// Replaces the five entities that XML itself defines.
-fn unescape(text: &str) -> String {
-    let entities = [
-        ("&lt;", "<"),
-        ("&gt;", ">"),
-        ("&quot;", "\""),
-        ("&apos;", "'"),
-        // Replace `&amp;` last. Otherwise the resulting `&` could be read as the start of another
-        // entity.
-        ("&amp;", "&"),
-    ];
-    let plain = entities
-        .iter()
-        .fold(Cow::Borrowed(text), |text, (from, to)| {
-            if text.contains(from) {
-                Cow::Owned(text.replace(from, to))
-            } else {
-                text
-            }
-        });
-    plain.into_owned()
 }
 
 #[cfg(test)]

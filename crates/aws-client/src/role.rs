@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_aws_protocol::sigv4::SecretKey;
+use hearth_aws_protocol::xml::first_text;
 use hearth_kit::{CallError, Context};
 use percent_encoding::utf8_percent_encode;
 use time::OffsetDateTime;
@@ -15,7 +16,6 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::client::{ESCAPED, Endpoint, SigningCredentials, UnsignedRequest};
 use crate::error::ServiceError;
-use crate::error_response::between;
 use crate::service::Service;
 use crate::services::Services;
 
@@ -112,16 +112,16 @@ fn understand(
     now: OffsetDateTime,
 ) -> Result<RoleKey, ServiceError> {
     let member = |name: &str| {
-        let found = between(response, name).filter(|text| !text.is_empty());
+        let found = first_text(response, name).filter(|text| !text.is_empty());
         found.ok_or_else(|| sts.protocol_error(format!("it tells no {name}")))
     };
-    let expiration = OffsetDateTime::parse(member("Expiration")?, &Rfc3339)
+    let expiration = OffsetDateTime::parse(&member("Expiration")?, &Rfc3339)
         .map_err(|_| sts.protocol_error("its Expiration is no time"))?;
     Ok(RoleKey {
         key: Arc::new(SigningCredentials {
-            id: member("AccessKeyId")?.to_owned(),
+            id: member("AccessKeyId")?,
             secret: SecretKey::new(member("SecretAccessKey")?),
-            session_token: Some(member("SessionToken")?.to_owned()),
+            session_token: Some(member("SessionToken")?),
         }),
         until: (now + CACHE_TTL).min(expiration - RENEWED_BEFORE),
     })

@@ -1,12 +1,12 @@
 //! Messages to topics, in SNS's query protocol: requests are forms, and responses are XML.
 
+use hearth_aws_protocol::xml::first_text;
 use hearth_kit::TargetMessage;
 use percent_encoding::utf8_percent_encode;
 
 use crate::arn;
 use crate::client::{ESCAPED, UnsignedRequest};
 use crate::error::ServiceError;
-use crate::error_response::between;
 use crate::role::Sender;
 use crate::service::Service;
 use crate::services::Services;
@@ -28,7 +28,7 @@ impl Services {
         let call = UnsignedRequest::post(CONTENT_TYPE, form(topic_arn, message));
         let understand = |response: Vec<u8>| {
             let response = String::from_utf8_lossy(&response);
-            match between(&response, "MessageId") {
+            match first_text(&response, "MessageId") {
                 Some(_) => Ok(()),
                 None => Err(endpoint.protocol_error("it tells no MessageId")),
             }

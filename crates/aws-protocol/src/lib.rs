@@ -15,6 +15,7 @@
 //! - [`cors`]: requests from web pages, and the rules that allow them.
 //! - [`cbor`]: documents of the JSON protocol in CBOR.
 //! - [`event_stream`]: the messages of a streamed response.
+//! - [`xml`]: XML documents and their escapes.
 //! - [`other_service`]: rejects requests for services that Hearth does not have.
 
 pub mod cbor;
@@ -36,6 +37,7 @@ pub(crate) mod tests;
 pub mod types;
 pub mod validate;
 pub mod wire;
+pub mod xml;
 
 pub use enumeration::in_hash_set_order;
 pub use error::{ApiError, ErrorCode};

@@ -189,10 +189,7 @@ fn protocol(parts: &Parts, service: &str) -> Protocol {
 }
 
 fn xml(protocol: Protocol, code: &str, text: &str, request_id: &str) -> String {
-    let text = text
-        .replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;");
+    let text = crate::xml::partial_escape(text);
     let error = format!("<Code>{code}</Code><Message>{text}</Message>");
     match protocol {
         Protocol::Ec2 => format!(

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use hearth_aws_protocol::xml::first_text;
 use hearth_node::NodeEnv;
 use hearth_node::config::HumanDuration;
 use http::Method;
@@ -222,9 +223,7 @@ impl GatewayTarget {
                     format!("CreateRole&RoleName={name}&AssumeRolePolicyDocument={TRUST_POLICY}");
                 let response = self.call_iam(&request).await?;
                 *has_role = true;
-                let arn = response.split_once("<Arn>");
-                let arn = arn.and_then(|(_, rest)| rest.split_once('<'));
-                arn.context("IAM returns no role")?.0.clone_into(&mut role);
+                role = first_text(&response, "Arn").context("IAM returns no role")?;
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }

@@ -1,10 +1,10 @@
 //! S3 errors as XML documents.
 
 use bytes::Bytes;
+use hearth_aws_protocol::xml::Element;
 use hearth_kit::{CallError, Error};
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Response, StatusCode};
-use quick_xml::escape::escape;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct S3ErrorDocument {
@@ -60,9 +60,9 @@ impl S3ErrorDocument {
         let more = self.more.iter();
         let more = more.map(|(name, text)| (name.as_str(), text.as_str()));
         let all = own.chain(more).chain([("RequestId", request_id)]);
-        let text = all.map(|(name, text)| format!("<{name}>{}</{name}>", escape(text)));
-        let text: String = text.collect();
-        let mut response = document(format!("<Error>{text}</Error>"));
+        let mut error = Element::leaf("Error", "");
+        error.children = all.map(|(name, text)| Element::leaf(name, text)).collect();
+        let mut response = document(error.plain_document());
         *response.status_mut() =
             StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         response

@@ -45,12 +45,12 @@ mod sqs;
 mod tokens;
 pub mod website;
 mod work;
-pub mod xml;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hearth_aws_client::{Body, Service};
+pub use hearth_aws_protocol::xml;
 use hearth_aws_protocol::{ApiError, codes, sigv4};
 use hearth_core::Arn;
 use hearth_core::ids::AccountId;

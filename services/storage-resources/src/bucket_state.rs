@@ -1,6 +1,7 @@
 //! Reads the current state of S3 buckets for CloudFormation. S3 responds with XML, and each bucket
 //! setting has its own URL.
 
+use hearth_aws_protocol::xml::texts;
 use hearth_kit::cloudformation::{ResourceJob, get_s3, is_equivalent, is_non_empty, text};
 use hearth_kit::{CallError, Context};
 use serde_json::{Map, Value, json};
@@ -43,7 +44,7 @@ pub(super) async fn read(
             Err(failure) if failure.is_not_found() => continue,
             Err(failure) => return Err(failure),
         };
-        let value = match xml::read_setting(property, &document) {
+        let value = match xml::read_setting(property, &document)? {
             Value::Object(mut members) if property == "Tags" => {
                 let set = members.get_mut("TagSet").map(Value::take);
                 set.and_then(|mut set| set.get_mut("Tags").map(Value::take))
@@ -63,8 +64,7 @@ pub(super) async fn read(
 /// Lists the buckets of the account.
 pub(super) async fn list(cx: &Context) -> Result<Vec<Map<String, Value>>, CallError> {
     let document = get_s3(cx, "/").await?;
-    let names = document.split("<Name>").skip(1);
-    let names = names.filter_map(|rest| Some(rest.split_once("</Name>")?.0));
+    let names = texts(&document, "Name").into_iter();
     Ok(names
         .map(|name| Map::from_iter([("BucketName".to_owned(), name.into())]))
         .collect())
@@ -83,9 +83,9 @@ pub(super) async fn read_others(job: &ResourceJob<'_>) -> Result<Value, CallErro
         };
         let actual = match get_s3(job.cx, &format!("/{}?{subresource}", job.id())).await {
             Err(failure) if failure.is_not_found() => continue,
-            document => xml::read_setting(property, &document?),
+            document => xml::read_setting(property, &document?)?,
         };
-        let expected = xml::read_setting(property, &xml::bucket_setting(property, root, desired));
+        let expected = xml::read_setting(property, &xml::bucket_setting(property, root, desired))?;
         let is_same = is_equivalent(&expected, &without_additions(&expected, actual.clone()));
         found[property] = if is_same { desired.clone() } else { actual };
     }
@@ -96,7 +96,7 @@ pub(super) async fn read_others(job: &ResourceJob<'_>) -> Result<Value, CallErro
     Ok(found)
 }
 
-/// Removes the members that S3 adds to a setting, such as generated ids.
+/// Removes the members that S3 adds to a setting, such as generated ids and empty elements.
 fn without_additions(expected: &Value, actual: Value) -> Value {
     const ADDED: [&str; 3] = [
         "BucketKeyEnabled",
@@ -111,8 +111,10 @@ fn without_additions(expected: &Value, actual: Value) -> Value {
         }
         Value::Object(members) => {
             let all = members.into_iter();
-            let retained =
-                all.filter(|(name, _)| !ADDED.contains(&&**name) || !expected[name].is_null());
+            let retained = all.filter(|(name, value)| {
+                let is_added = ADDED.contains(&&**name) || !is_non_empty(value);
+                !is_added || !expected[name].is_null()
+            });
             retained
                 .map(|(name, value)| (name.clone(), without_additions(&expected[&name], value)))
                 .collect()

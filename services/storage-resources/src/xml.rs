@@ -3,7 +3,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hearth_kit::cloudformation::{text, xml_text};
+use hearth_aws_protocol::xml::Element;
+use hearth_kit::CallError;
+use hearth_kit::cloudformation::text;
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -44,8 +46,8 @@ const NAMES: [(&str, &str); 11] = [
     ("TransitionInDays", "Days"),
 ];
 
-/// The maximum nesting depth of elements that are read.
-const DEPTH_MAX: usize = 20;
+/// The maximum number of elements that are read. It fits 1,000 lifecycle rules.
+const ELEMENTS_MAX: usize = 50_000;
 
 /// Returns the SHA-256 of a document in base64.
 pub(crate) fn checksum(body: &[u8]) -> String {
@@ -70,9 +72,7 @@ pub(crate) fn bucket_setting(property: &str, root: &str, value: &Value) -> Strin
         "NotificationConfiguration" => notification(value),
         _ => value.clone(),
     };
-    let mut out = format!("<{root} xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">");
-    write(&mut out, &value);
-    out + &format!("</{root}>")
+    to_element(root, &value).document()
 }
 
 /// Returns the encryption rules with AES256 as the default algorithm, because templates may omit
@@ -160,117 +160,86 @@ fn website(value: &Value) -> Value {
     out
 }
 
-fn write(out: &mut String, value: &Value) {
-    match value {
-        Value::Object(members) => {
-            for (name, value) in members {
-                let items = ITEMS.iter().find(|(known, _)| known == name);
-                let other = NAMES.iter().find(|(known, _)| known == name);
-                let element = items
-                    .or(other)
-                    .map_or(name.as_str(), |(_, element)| element);
-                let values = match value {
-                    Value::Array(items) => items.as_slice(),
-                    one => std::slice::from_ref(one),
-                };
-                for value in values.iter().filter(|value| !value.is_null()) {
-                    *out += &format!("<{element}>");
-                    write(out, value);
-                    *out += &format!("</{element}>");
-                }
-            }
-        }
-        other => {
-            let text = text(other)
-                .replace('&', "&amp;")
-                .replace('<', "&lt;")
-                .replace('>', "&gt;");
-            *out += &text;
-        }
+fn to_element(name: &str, value: &Value) -> Element {
+    let Value::Object(members) = value else {
+        return Element::leaf(name, &text(value));
+    };
+    let mut element = Element::leaf(name, "");
+    for (name, value) in members {
+        let renamed = ITEMS.iter().chain(&NAMES).find(|(known, _)| known == name);
+        let name = renamed.map_or(name.as_str(), |(_, renamed)| renamed);
+        let values = match value {
+            Value::Array(items) => items.as_slice(),
+            one => std::slice::from_ref(one),
+        };
+        let values = values.iter().filter(|value| !value.is_null());
+        element
+            .children
+            .extend(values.map(|value| to_element(name, value)));
     }
+    element
 }
 
 /// Converts the XML document of a bucket setting to the form that templates use.
-pub(crate) fn read_setting(property: &str, document: &str) -> Value {
-    let body = document.trim_start();
-    let body = body.strip_prefix("<?").map_or(body, |rest| {
-        rest.split_once("?>").map_or("", |(_, body)| body)
-    });
-    let (value, _) = read(property, body, DEPTH_MAX);
-    // The parsed value has a single member, the document's root element, which is unwrapped here.
-    match value {
-        Value::Object(members) => members.into_iter().next().map(|(_, value)| value),
-        _ => None,
+pub(crate) fn read_setting(property: &str, document: &str) -> Result<Value, CallError> {
+    if document.trim().is_empty() {
+        return Ok(json!({}));
     }
-    .unwrap_or_default()
+    let root = Element::parse_up_to(document.as_bytes(), ELEMENTS_MAX)?;
+    Ok(to_value(property, &root))
 }
 
-/// Parses elements up to the end of their parent. Also returns the remaining text.
-fn read<'d>(property: &str, document: &'d str, depth: usize) -> (Value, &'d str) {
-    if depth == 0 {
-        return (Value::Null, "");
+fn to_value(property: &str, element: &Element) -> Value {
+    if element.children.is_empty() && !element.text.trim().is_empty() {
+        return match element.text.as_str() {
+            "true" => true.into(),
+            "false" => false.into(),
+            text => text
+                .parse::<u32>()
+                .map_or_else(|_| Value::from(text), Value::from),
+        };
     }
-    let (mut members, mut rest) = (Map::new(), document);
-    loop {
-        let Some((before, after)) = rest.split_once('<') else {
-            return (Value::Object(members), "");
-        };
-        let Some((tag, inside)) = after.split_once('>') else {
-            return (Value::Object(members), "");
-        };
-        if tag.starts_with('/') {
-            let is_text = members.is_empty() && !before.trim().is_empty();
-            let value = match before {
-                "true" => true.into(),
-                "false" => false.into(),
-                number if is_text && number.parse::<u32>().is_ok() => {
-                    number.parse::<u32>().unwrap_or_default().into()
-                }
-                text if is_text => xml_text(text).into(),
-                _ => Value::Object(members),
-            };
-            return (value, inside);
-        }
-        let name = tag.split([' ', '/']).next().unwrap_or_default();
-        let (value, after) = if tag.ends_with('/') {
-            (Value::Null, inside)
-        } else {
-            read(property, inside, depth - 1)
-        };
-        rest = after;
+    let mut members = Map::new();
+    for child in &element.children {
+        let name = child.name.as_str();
         let value = match name {
             // This element has no content: its presence alone means that EventBridge is enabled.
             "EventBridgeConfiguration" => json!({ "EventBridgeEnabled": true }),
-            _ if value.is_null() => continue,
-            _ => value,
+            _ => to_value(property, child),
         };
-        let is_encryption = property == "BucketEncryption";
+        let in_templates = |names: &[(&'static str, &str)]| {
+            let found = names.iter().find(|(_, in_s3)| *in_s3 == name);
+            found.map(|(in_templates, _)| *in_templates)
+        };
         let list = match name {
-            "Rule" if is_encryption => Some("ServerSideEncryptionConfiguration"),
+            "Rule" if property == "BucketEncryption" => Some("ServerSideEncryptionConfiguration"),
             "Rule" => Some("Rules"),
             "Tag" => Some("Tags"),
-            _ => ITEMS
-                .iter()
-                .find(|(_, item)| *item == name)
-                .map(|(list, _)| *list),
+            _ => in_templates(&ITEMS),
         };
-        let other = NAMES.iter().find(|(_, element)| *element == name);
-        match list {
-            Some(list) => {
-                let items = members.entry(list).or_insert_with(|| json!([]));
-                items
-                    .as_array_mut()
-                    .into_iter()
-                    .for_each(|items| items.push(value.clone()));
-            }
-            None => drop(members.insert(other.map_or(name, |(name, _)| *name).to_owned(), value)),
+        let Some(list) = list else {
+            members.insert(in_templates(&NAMES).unwrap_or(name).to_owned(), value);
+            continue;
+        };
+        if let Value::Array(items) = members.entry(list).or_insert_with(|| json!([])) {
+            items.push(value);
         }
     }
+    Value::Object(members)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn any_spelling_is_read_and_a_malformed_document_is_an_error() {
+        let document = "<?xml version=\"1.0\"?><T><Key>a&apos;&#98;</Key><Days>3</Days></T>";
+        let value = read_setting("Tags", document).unwrap();
+        assert_eq!(value["Key"], "a'b");
+        assert_eq!(value["ExpirationInDays"], 3);
+        assert!(read_setting("Tags", "<T><Key>a</Key>").is_err());
+    }
 
     #[test]
     fn settings_have_the_names_of_s3() {
@@ -331,7 +300,7 @@ mod tests {
             ]
             .contains(&property)
             {
-                assert_eq!(read_setting(property, &document), value);
+                assert_eq!(read_setting(property, &document).unwrap(), value);
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Requests to S3, whose responses are XML.
 
 use bytes::Bytes;
+use hearth_aws_protocol::xml::first_text;
 use http::Request;
 
 use crate::{CallError, Context};
@@ -20,7 +21,7 @@ pub async fn send_s3(
     if status.is_success() {
         return Ok(body);
     }
-    let element = |name| xml_element(&body, name).unwrap_or_else(|| status.to_string());
+    let element = |name| first_text(&body, name).unwrap_or_else(|| status.to_string());
     Err(CallError::new(
         element("Code"),
         element("Message"),
@@ -34,19 +35,4 @@ pub async fn send_s3(
 /// Those of [`send_s3`].
 pub async fn get_s3(cx: &Context, path: &str) -> Result<String, CallError> {
     send_s3(cx, Request::get(path).body(Bytes::new())).await
-}
-
-/// Returns the text of the first element with a name.
-pub fn xml_element(document: &str, name: &str) -> Option<String> {
-    let (_, rest) = document.split_once(&format!("<{name}>"))?;
-    let (text, _) = rest.split_once(&format!("</{name}>"))?;
-    Some(xml_text(text))
-}
-
-/// Returns the text of an element without its escapes.
-pub fn xml_text(text: &str) -> String {
-    text.replace("&lt;", "<")
-        .replace("&gt;", ">")
-        .replace("&quot;", "\"")
-        .replace("&amp;", "&")
 }

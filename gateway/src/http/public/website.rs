@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use hearth_aws_client::Body;
+use hearth_aws_protocol::xml::escape;
 use hearth_aws_protocol::{ApiError, ErrorCode};
 use hearth_kit::Context;
 use http::header::{CONTENT_TYPE, HeaderValue, LOCATION};
 use http::request::Parts;
 use http::{HeaderMap, Method, Response, StatusCode};
-use quick_xml::escape::escape;
 
 use crate::app::App;
 use crate::buckets::ObjectRequest;

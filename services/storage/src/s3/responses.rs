@@ -4,6 +4,7 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use hearth_aws_protocol::xml::{first_text, partial_escape};
 use http::header::{CONTENT_LENGTH, HeaderName, SERVER};
 use http::request::Parts;
 use http::{HeaderValue, Method, Response};
@@ -180,17 +181,12 @@ impl RequestSubject {
     /// Adds to an XML error document the elements that name the affected resource, and the request
     /// ids.
     fn with_error_details(&self, text: &str, named: &str, id: &str, host_id: &str) -> String {
-        let code = text
-            .split_once("<Code>")
-            .and_then(|(_, rest)| rest.split_once('<'));
-        let own = self.elements(code.map_or("", |(code, _)| code)).into_iter();
+        let code = first_text(text, "Code");
+        let own = self.elements(code.as_deref().unwrap_or("")).into_iter();
         let ids = [("RequestId", id.to_owned()), ("HostId", host_id.to_owned())];
         let added = parameters(named).chain(own).chain(ids);
         let added = added.map(|(name, value)| {
-            let value = value
-                .replace('&', "&amp;")
-                .replace('<', "&lt;")
-                .replace('>', "&gt;");
+            let value = partial_escape(value);
             format!("<{name}>{value}</{name}>")
         });
         let added: String = added.collect();

@@ -1,18 +1,19 @@
-//! The XML documents of S3 that select objects or set tags. The server gets the parsed document,
-//! re-serialized.
+//! XML documents, on quick-xml. No function reads a DTD or expands an entity that one defines.
 
-use hearth_aws_protocol::{ApiError, ErrorCode};
+use std::borrow::Cow;
+
 use quick_xml::Reader;
-use quick_xml::escape::{escape, unescape};
+use quick_xml::escape::unescape;
+pub use quick_xml::escape::{escape, partial_escape};
 use quick_xml::events::Event;
 
-use super::Tags;
+use crate::{ApiError, ErrorCode};
 
 /// The maximum number of elements: 1,000 objects to delete with five members each.
 const ELEMENTS_MAX: usize = 6_002;
 const DEPTH_MAX: usize = 8;
 
-/// An element. Its attributes are dropped.
+/// An element of an S3 document. Its attributes are dropped.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Element {
     pub name: String,
@@ -26,6 +27,46 @@ pub fn malformed() -> ApiError {
     ApiError::new(ErrorCode::new("MalformedXML", 400), text)
 }
 
+/// Returns the characters of an event. `None` if it is markup or an unknown entity.
+fn characters(event: Event<'_>) -> Option<Cow<'_, str>> {
+    match event {
+        Event::Text(text) => text.decode().ok(),
+        Event::CData(text) => text.decode().ok(),
+        Event::GeneralRef(name) => {
+            let reference = format!("&{};", name.decode().ok()?);
+            Some(unescape(&reference).ok()?.into_owned().into())
+        }
+        _ => None,
+    }
+}
+
+/// Returns the texts of the elements with a name, at any depth. It reads a server's response up to
+/// the first syntax error, because even a truncated error document has hints for an operator.
+pub fn texts(document: &str, name: &str) -> Vec<String> {
+    let mut reader = Reader::from_str(document);
+    reader.config_mut().allow_dangling_amp = true;
+    let (mut found, mut open) = (Vec::new(), None::<String>);
+    loop {
+        match reader.read_event() {
+            Ok(Event::Eof) | Err(_) => return found,
+            Ok(Event::Start(start)) => {
+                open = (start.name().into_inner() == name.as_bytes()).then(String::new);
+            }
+            Ok(Event::End(_)) => found.extend(open.take()),
+            Ok(other) => {
+                if let Some(text) = &mut open {
+                    text.extend(characters(other));
+                }
+            }
+        }
+    }
+}
+
+/// Returns the first of [`texts`], trimmed.
+pub fn first_text(document: &str, name: &str) -> Option<String> {
+    Some(texts(document, name).first()?.trim().to_owned())
+}
+
 impl Element {
     pub fn leaf(name: &str, text: &str) -> Self {
         Self {
@@ -36,17 +77,22 @@ impl Element {
     }
 
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
-        Self::read(body).ok_or_else(malformed)
+        Self::parse_up_to(body, ELEMENTS_MAX)
     }
 
-    fn read(body: &[u8]) -> Option<Self> {
+    /// Parses a document with another limit on its elements.
+    pub fn parse_up_to(body: &[u8], elements_max: usize) -> Result<Self, ApiError> {
+        Self::read(body, elements_max).ok_or_else(malformed)
+    }
+
+    fn read(body: &[u8], elements_max: usize) -> Option<Self> {
         let mut reader = Reader::from_str(std::str::from_utf8(body).ok()?);
         reader.config_mut().expand_empty_elements = true;
         // The first entry is the document, whose only child is the root.
         let (mut open, mut count) = (vec![Self::default()], 0);
         loop {
             let text = match reader.read_event().ok()? {
-                Event::Start(start) if open.len() <= DEPTH_MAX && count < ELEMENTS_MAX => {
+                Event::Start(start) if open.len() <= DEPTH_MAX && count < elements_max => {
                     let name = std::str::from_utf8(start.name().into_inner()).ok();
                     let name = name.filter(|name| name.chars().all(char::is_alphanumeric))?;
                     open.push(Self::leaf(name, ""));
@@ -58,15 +104,9 @@ impl Element {
                     open.last_mut()?.children.push(closed);
                     continue;
                 }
-                Event::Text(text) => text.decode().ok()?,
-                Event::CData(text) => text.decode().ok()?,
-                Event::GeneralRef(name) => {
-                    let reference = format!("&{};", name.decode().ok()?);
-                    unescape(&reference).ok()?.into_owned().into()
-                }
                 Event::Decl(_) | Event::Comment(_) => continue,
                 Event::Eof => break,
-                _ => return None,
+                other => characters(other)?,
             };
             open.last_mut()?.text.push_str(&text);
         }
@@ -93,9 +133,9 @@ impl Element {
     }
 
     /// Returns the tags of a `Tagging` document.
-    pub fn tags(&self) -> Result<Tags, ApiError> {
+    pub fn tags(&self) -> Result<Vec<(String, String)>, ApiError> {
         self.check_child_names(&["TagSet"])?;
-        let mut tags = Tags::new();
+        let mut tags = Vec::new();
         for set in &self.children {
             set.check_child_names(&["Tag"])?;
             for tag in &set.children {
@@ -152,6 +192,14 @@ mod tests {
             assert_eq!(object.member("Key").unwrap(), Some("hide/it"));
             assert!(object.document().ends_with("><Key>hide/it</Key></Object>"));
         }
+    }
+
+    #[test]
+    fn texts_are_unescaped_and_defined_entities_are_not_expanded() {
+        let document =
+            r#"<!DOCTYPE a [<!ENTITY e "x">]><a><b c="d">&#39;&amp;</b><b>1&e;</b><b>cut"#;
+        assert_eq!(texts(document, "b"), ["'&", "1"]);
+        assert_eq!(first_text(document, "c"), None);
     }
 
     #[test]
