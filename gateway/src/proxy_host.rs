@@ -5,14 +5,13 @@ use std::sync::Arc;
 use hearth_aws_client::{Service, Services};
 use hearth_aws_protocol::ApiError;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Caller, Context, Directory, Mirror, RequestInfo};
+use hearth_kit::{Caller, Context, Directory, RequestInfo};
 use hearth_lambda::errors::too_busy;
 use hearth_node::NodeEnv;
 use hearth_node::credentials::Vault;
 use hearth_node::shutdown::Shutdown;
 use hearth_routing::BudgetShare;
 use hearth_storage_proxy::ProxyHost;
-use hearth_storage_proxy::lookup::DescriptionCache;
 
 use crate::app::App;
 
@@ -62,17 +61,8 @@ impl ProxyHost for App {
         self.auth.root()
     }
 
-    fn mirror(&self) -> &Mirror {
-        &self.services.mirror
-    }
-
     fn directory(&self) -> &Directory {
         &self.iam.directory
-    }
-
-    fn descriptions(&self) -> &DescriptionCache {
-        let cache = self.parts.get::<DescriptionCache>();
-        cache.expect("a gateway is created with its cache")
     }
 
     fn vault(&self) -> &Vault {

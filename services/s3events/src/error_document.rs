@@ -1,7 +1,7 @@
 //! S3 errors as XML documents.
 
 use bytes::Bytes;
-use hearth_aws_protocol::xml::Element;
+use hearth_aws_protocol::xml::{Element, malformed};
 use hearth_kit::{CallError, Error};
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Response, StatusCode};
@@ -40,9 +40,7 @@ impl S3ErrorDocument {
     }
 
     pub(crate) fn malformed() -> Self {
-        let text = "The XML you provided was not well-formed or did not validate against our \
-                    published schema";
-        Self::new(400, "MalformedXML", text)
+        malformed().into()
     }
 
     fn new(status: u16, code: impl Into<String>, message: impl Into<String>) -> Self {

@@ -5,16 +5,14 @@ use std::sync::Arc;
 use hearth_aws_client::{Service, Services};
 use hearth_aws_protocol::ApiError;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Context, Directory, Mirror};
+use hearth_kit::{Context, Directory, Platform};
 use hearth_node::NodeEnv;
 use hearth_node::credentials::Vault;
 use hearth_node::shutdown::Shutdown;
 use hearth_routing::BudgetShare;
 
-use crate::lookup::DescriptionCache;
-
-/// The gateway's clients, state and limits.
-pub trait ProxyHost: Send + Sync {
+/// The gateway's clients, state and limits. Its `parts` must have a `DescriptionCache`.
+pub trait ProxyHost: Platform {
     /// Returns a handle for work that outlives a request.
     fn shared(&self) -> Result<Arc<dyn ProxyHost>, ApiError>;
     /// Returns the context of an anonymous caller in an account.
@@ -26,9 +24,7 @@ pub trait ProxyHost: Send + Sync {
     /// Whether the server is the embedded one.
     fn is_embedded(&self, service: Service) -> bool;
     fn management_account(&self) -> &AccountId;
-    fn mirror(&self) -> &Mirror;
     fn directory(&self) -> &Directory;
-    fn descriptions(&self) -> &DescriptionCache;
     /// Returns the vault that binds tokens to their streams.
     fn vault(&self) -> &Vault;
     fn node_env(&self) -> &NodeEnv;

@@ -65,7 +65,8 @@ struct Descriptions {
 }
 
 fn cache(app: &dyn ProxyHost) -> MutexGuard<'_, Descriptions> {
-    let DescriptionCache(cache) = app.descriptions();
+    let descriptions = app.parts().get::<DescriptionCache>();
+    let DescriptionCache(cache) = descriptions.expect("a gateway is created with its cache");
     cache.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

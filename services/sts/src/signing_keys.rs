@@ -3,12 +3,13 @@
 //! Anyone may call `AssumeRoleWithWebIdentity`. So a provider gets at most one fetch a second, a
 //! fetch has a deadline, and few requests may wait for one.
 
-use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hearth_aws_protocol::ApiError;
+use hearth_core::bounded::cache::Cache;
 use hearth_core::ids::AccountId;
 use hearth_iam::{OidcProvider, TrustedThumbprints};
 use hearth_kit::Context;
@@ -46,14 +47,14 @@ type CacheKey = (AccountId, String, Vec<String>);
 /// The node component with the keys of all providers.
 #[derive(Debug)]
 pub(crate) struct SigningKeyCache {
-    providers: Mutex<BTreeMap<CacheKey, Arc<ProviderKeys>>>,
+    providers: Cache<CacheKey, Arc<ProviderKeys>, PROVIDERS_MAX>,
     waiting: Slots,
 }
 
 impl Default for SigningKeyCache {
     fn default() -> Self {
         Self {
-            providers: Mutex::default(),
+            providers: Cache::default(),
             waiting: Slots::new(WAITING_MAX),
         }
     }
@@ -96,22 +97,14 @@ fn unreachable(reason: &str) -> ApiError {
 
 impl SigningKeyCache {
     fn entry(&self, key: CacheKey) -> Arc<ProviderKeys> {
-        let mut all = lock(&self.providers);
-        if all.len() >= PROVIDERS_MAX && !all.contains_key(&key) {
-            let oldest = all
-                .iter()
-                .min_by_key(|(_, one)| lock(&one.state).fetched_ms);
-            if let Some(oldest) = oldest.map(|(key, _)| key.clone()) {
-                all.remove(&oldest);
-            }
-        }
-        Arc::clone(all.entry(key).or_insert_with(|| {
-            Arc::new(ProviderKeys {
+        let Ok(entry) = self.providers.get_or_insert_with(&key, || {
+            Ok::<_, Infallible>(Arc::new(ProviderKeys {
                 state: Mutex::default(),
                 fetching: tokio::sync::Mutex::default(),
                 waiting: Semaphore::new(WAITING_PER_PROVIDER_MAX),
-            })
-        }))
+            }))
+        });
+        entry
     }
 
     /// Returns the keys that may have signed a token with the key id `id`. An unknown id causes a

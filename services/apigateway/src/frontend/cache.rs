@@ -4,14 +4,13 @@
 //! A cached response is tied to one deployment and one revision of the stage. So all gateways
 //! invalidate it when the stage is written.
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hearth_core::bounded::cache::{Cache, Weighter};
 use hearth_kit::StreamedInvocation;
 use http::header::{ACCEPT, CACHE_CONTROL, HeaderValue, WARNING};
 use http::{Method, Response};
-use quick_cache::Weighter;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -22,11 +21,9 @@ use super::routes::Route;
 use super::usage::settings;
 
 /// The maximum bytes of cached responses per gateway. The limit is Hearth's own.
-const CACHE_BYTES: u64 = 64 << 20;
+const CACHE_BYTES: usize = 64 << 20;
 /// The overhead of a cached response in bytes, for its headers and its cache slot.
 const ENTRY_BYTES: usize = 1 << 10;
-/// The initial capacity of the cache, in responses.
-const RESPONSES_MAX: usize = 1_000;
 /// "The maximum size of a response that can be cached is 1048576 bytes."
 const RESPONSE_MAX_BYTES: usize = 1_048_576;
 /// "The default TTL value for API caching is 300 seconds. The maximum TTL value is 3600 seconds."
@@ -40,9 +37,10 @@ const IGNORED: &str = "199 Cache-control headers were ignored because the caller
 type CachedResponse = Arc<(u64, Response<Bytes>)>;
 
 /// A gateway's cached responses.
-pub(crate) struct ResponseCache(quick_cache::sync::Cache<String, CachedResponse, ByteWeighter>);
+#[derive(Debug, Default)]
+pub(crate) struct ResponseCache(Cache<String, CachedResponse, CACHE_BYTES, ByteWeighter>);
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct ByteWeighter;
 
 impl Weighter<String, CachedResponse> for ByteWeighter {
@@ -53,20 +51,6 @@ impl Weighter<String, CachedResponse> for ByteWeighter {
             .sum();
         let bytes = ENTRY_BYTES + key.len() + headers + retained.1.body().len();
         u64::try_from(bytes).unwrap_or(u64::MAX)
-    }
-}
-
-impl Default for ResponseCache {
-    fn default() -> Self {
-        let cache =
-            quick_cache::sync::Cache::with_weighter(RESPONSES_MAX, CACHE_BYTES, ByteWeighter);
-        Self(cache)
-    }
-}
-
-impl fmt::Debug for ResponseCache {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ResponseCache").finish_non_exhaustive()
     }
 }
 
