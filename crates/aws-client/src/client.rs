@@ -20,7 +20,6 @@ use hearth_node::grpc::retry;
 use hearth_node::random::SharedRandom;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderName, HeaderValue, Method, Request};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use reqwest::redirect::Policy;
 use reqwest::{Response, Url};
 use serde::de::DeserializeOwned;
@@ -42,13 +41,6 @@ pub(crate) const RESPONSE_MAX_BYTES: usize = 64 * 1024;
 
 /// The timeout for a response of hundreds of megabytes.
 const LARGE_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The characters to percent-encode in forms and paths: all except RFC 3986's unreserved ones.
-pub(crate) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b'~');
 
 /// Sends requests. Shared by all services.
 #[derive(Debug)]

@@ -7,14 +7,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearth_aws_protocol::sigv4::SecretKey;
+use hearth_aws_protocol::sigv4::{ESCAPED, SecretKey};
 use hearth_aws_protocol::xml::first_text;
 use hearth_kit::{CallError, Context};
 use percent_encoding::utf8_percent_encode;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::client::{ESCAPED, Endpoint, SigningCredentials, UnsignedRequest};
+use crate::client::{Endpoint, SigningCredentials, UnsignedRequest};
 use crate::error::ServiceError;
 use crate::service::Service;
 use crate::services::Services;

@@ -1,12 +1,12 @@
 //! Objects in buckets, in S3's REST protocol with the bucket in the path.
 
 use bytes::Bytes;
-use hearth_aws_protocol::sigv4::digest;
+use hearth_aws_protocol::sigv4::{ESCAPED, digest};
 use http::HeaderValue;
 use percent_encoding::{AsciiSet, utf8_percent_encode};
 
 use crate::arn;
-use crate::client::{ESCAPED, UnsignedRequest};
+use crate::client::UnsignedRequest;
 use crate::error::ServiceError;
 use crate::role::Sender;
 use crate::service::Service;

@@ -1,11 +1,12 @@
 //! Messages to topics, in SNS's query protocol: requests are forms, and responses are XML.
 
+use hearth_aws_protocol::sigv4::ESCAPED;
 use hearth_aws_protocol::xml::first_text;
 use hearth_kit::TargetMessage;
 use percent_encoding::utf8_percent_encode;
 
 use crate::arn;
-use crate::client::{ESCAPED, UnsignedRequest};
+use crate::client::UnsignedRequest;
 use crate::error::ServiceError;
 use crate::role::Sender;
 use crate::service::Service;

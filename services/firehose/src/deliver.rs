@@ -8,13 +8,14 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use hearth_aws_protocol::sigv4::ESCAPED;
 use hearth_core::Arn;
 use hearth_core::ids::UnixMs;
 use hearth_kit::deliveries::{DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::messages::{LeaseRequest, LeaseSource, MessageStep, QueueLease, Target};
 use hearth_kit::{Context, StoredDocument};
 use http::Request;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, utf8_percent_encode};
 use serde_json::json;
 use time::OffsetDateTime;
 
@@ -44,12 +45,7 @@ const TRIED: Duration = Duration::from_hours(24);
 /// which the record is abandoned. "The invocation is retried three times".
 const INVOCATIONS: u32 = 4;
 /// The characters that are not encoded in the path of an object.
-const PATH: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'/')
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~');
+const PATH: &AsciiSet = &ESCAPED.remove(b'/');
 
 /// Makes one attempt to deliver a stream's buffered records. One delivery is queued for each time
 /// slot in which records arrive ([`crate::records`]), but a delivery takes all buffered records,

@@ -3,23 +3,18 @@
 use std::collections::BTreeMap;
 
 use hearth_aws_protocol::Timestamp;
+use hearth_aws_protocol::sigv4::ESCAPED;
 use hearth_core::iam::{IamEntity, IamKind};
 use hearth_core::ids::{AccountId, UnixMs};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::utf8_percent_encode;
 
 use crate::{AttachedPermissionsBoundary, Group, Policy, PolicyVersion, Role, Tag, User};
 
-/// The characters that stay unencoded. "The policy document returned is URL-encoded compliant with
-/// RFC 3986."
-const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~');
-
 /// Encodes a policy document for responses.
+/// "The policy document returned is URL-encoded compliant with
+/// RFC 3986."
 pub(super) fn document(text: &str) -> String {
-    utf8_percent_encode(text, UNRESERVED).to_string()
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 pub(super) fn time(at: UnixMs) -> Option<Timestamp> {

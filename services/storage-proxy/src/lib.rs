@@ -58,7 +58,7 @@ use hearth_core::policy::{KNOWN, Policy};
 use hearth_kit::{AccessQuery, Context, Identity, authority};
 use http::request::Parts;
 use http::{Request, Response};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{percent_decode_str, utf8_percent_encode};
 
 use self::document::{Json, invalid};
 pub use self::host::ProxyHost;
@@ -82,12 +82,6 @@ const TAGS_MAX: usize = 200;
 const TAG_MAX_BYTES: usize = 1_024;
 /// The maximum number of parameters in a query or a form.
 const PARAMETERS_MAX: usize = 2_000;
-/// The characters to percent-encode: all except RFC 3986's unreserved ones.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b'~');
 
 /// Tags, as keys and values.
 pub type Tags = Vec<(String, String)>;
@@ -125,7 +119,7 @@ pub fn of(parts: &Parts) -> Option<(&'static str, Service)> {
 }
 
 pub fn encoded(text: &str) -> String {
-    utf8_percent_encode(text, ESCAPED).to_string()
+    utf8_percent_encode(text, sigv4::ESCAPED).to_string()
 }
 
 fn decoded(text: &str) -> Result<String, ApiError> {

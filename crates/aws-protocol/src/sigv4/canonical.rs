@@ -9,7 +9,7 @@ use super::key::KeyScope;
 use super::{ALGORITHM, TERMINATOR};
 
 /// All characters except RFC 3986's unreserved ones.
-pub(super) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+pub const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')

@@ -17,6 +17,7 @@ use std::fmt;
 use sha2::{Digest as _, Sha256};
 
 pub use self::authorization::claimed_service;
+pub use self::canonical::ESCAPED;
 pub use self::chunked::ChunkDecoder;
 pub use self::sign::{SignError, Signer, presign, sign};
 pub use self::verify::{PendingVerification, Scope, StreamedBody, Verifier, verify};

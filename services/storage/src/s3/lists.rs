@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use hearth_aws_protocol::sigv4::ESCAPED;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, utf8_percent_encode};
 use s3s::dto::*;
 use s3s::{S3Response, S3Result, s3_error};
 
@@ -18,12 +19,7 @@ use super::{buckets, error};
 const REGION: HeaderName = HeaderName::from_static("x-amz-bucket-region");
 
 /// The characters that stay as they are in keys with the encoding type `url`.
-const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~')
-    .remove(b'/');
+const ENCODED: &AsciiSet = &ESCAPED.remove(b'/');
 
 /// Writes the keys of a response in the encoding that the client asked for.
 pub(super) struct Encoding(pub(super) Option<EncodingType>);
