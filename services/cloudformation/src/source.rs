@@ -1,5 +1,7 @@
 //! The sources of templates: the request itself, or an object in S3.
 
+use std::fmt;
+
 use hearth_kit::cloudformation::get_s3;
 use hearth_kit::{Context, Error};
 use http::Uri;
@@ -30,14 +32,17 @@ pub(crate) async fn template(
         ))),
         (Some(body), None) => Ok(Some(body.to_owned())),
         (None, Some(url)) => {
-            let (bucket, key) = bucket_and_key(url)
-                .ok_or_else(|| invalid("TemplateURL must be a supported URL."))?;
+            let object = S3Url::parse(url).map_err(|error| match error {
+                S3UrlError::NoObject => invalid("TemplateURL must be a supported URL."),
+                other => invalid(format!("TemplateURL must be a supported URL. {other}")),
+            })?;
             if url.starts_with("s3://") {
                 return Err(invalid(format!(
-                    "S3 error: Domain name specified in {bucket} is not a valid S3 domain"
+                    "S3 error: Domain name specified in {} is not a valid S3 domain",
+                    object.bucket
                 )));
             }
-            let read = get_s3(cx, &format!("/{bucket}/{key}")).await;
+            let read = get_s3(cx, &object.path()).await;
             let read = read.map_err(|failure| invalid(format!("S3 error: {}", failure.message)))?;
             if read.len() > OBJECT_MAX_BYTES {
                 return Err(invalid(format!(
@@ -50,8 +55,77 @@ pub(crate) async fn template(
     }
 }
 
+/// An object that a URL names. All parts are escaped as they are in the URL.
+#[derive(Debug)]
+struct S3Url<'a> {
+    bucket: String,
+    key: String,
+    version: Option<&'a str>,
+}
+
+/// The reason why a URL is rejected. No message has a parameter's value, which may be a signature.
+#[derive(Debug, PartialEq, Eq)]
+enum S3UrlError {
+    NoObject,
+    UnknownParameter(String),
+    BadVersion,
+}
+
+impl fmt::Display for S3UrlError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NoObject => f.write_str("The location parameter is not a valid S3 uri."),
+            Self::UnknownParameter(name) => write!(
+                f,
+                "The query parameter '{name}' is not supported. Remove it from the URL."
+            ),
+            Self::BadVersion => {
+                f.write_str("The query parameter 'versionId' must name exactly one version.")
+            }
+        }
+    }
+}
+
+impl<'a> S3Url<'a> {
+    /// Parses a URL. An unknown query parameter is an error, because it may select other content.
+    fn parse(url: &'a str) -> Result<Self, S3UrlError> {
+        let (location, query) = url.split_once('?').unwrap_or((url, ""));
+        let (bucket, key) = bucket_and_key(location).ok_or(S3UrlError::NoObject)?;
+        let mut version = None;
+        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+            match pair.split_once('=').unwrap_or((pair, "")) {
+                ("versionId", id) if version.is_none() && !id.is_empty() => version = Some(id),
+                ("versionId", _) => return Err(S3UrlError::BadVersion),
+                (name, _) if is_presigning_parameter(name) => {}
+                (name, _) => return Err(S3UrlError::UnknownParameter(name.to_owned())),
+            }
+        }
+        Ok(Self {
+            bucket,
+            key,
+            version,
+        })
+    }
+
+    fn path(&self) -> String {
+        let (bucket, key) = (&self.bucket, &self.key);
+        match self.version {
+            Some(version) => format!("/{bucket}/{key}?versionId={version}"),
+            None => format!("/{bucket}/{key}"),
+        }
+    }
+}
+
+/// Whether SDKs add a parameter when they presign a URL. Such parameters are ignored, because the
+/// object is read with the caller's permissions.
+fn is_presigning_parameter(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    name.starts_with("x-amz-")
+        || ["awsaccesskeyid", "expires", "signature", "x-id"].contains(&name.as_str())
+}
+
 /// Returns bucket and key of a URL with the bucket in the path or in the host.
-pub(crate) fn bucket_and_key(url: &str) -> Option<(String, String)> {
+fn bucket_and_key(url: &str) -> Option<(String, String)> {
     if let Some(rest) = url.strip_prefix("s3://") {
         let (bucket, key) = rest.split_once('/')?;
         return Some((bucket.to_owned(), key.to_owned()));
@@ -77,9 +151,8 @@ pub(crate) fn bucket_and_key(url: &str) -> Option<(String, String)> {
 /// The URL names no object, or the object cannot be read.
 pub(crate) async fn read_url(cx: &Context, url: &str) -> Result<String, Error> {
     let wrong = |text: String| invalid(format!("Transform AWS::Include failed with: {text}"));
-    let (bucket, key) = bucket_and_key(url)
-        .ok_or_else(|| wrong("The location parameter is not a valid S3 uri.".to_owned()))?;
-    get_s3(cx, &format!("/{bucket}/{key}"))
+    let object = S3Url::parse(url).map_err(|error| wrong(error.to_string()))?;
+    get_s3(cx, &object.path())
         .await
         .map_err(|failure| wrong(failure.to_string()))
 }
@@ -103,6 +176,30 @@ mod tests {
         let rejected = run(template(&cx, None, Some("http://h/b/t"))).unwrap_err();
         let text = "Template may not exceed 1000000 bytes in size.";
         assert_eq!(rejected.message(), text);
+    }
+
+    #[test]
+    fn a_url_selects_a_version_and_unknown_parameters_are_rejected() {
+        let unknown = |name: &str| Err(S3UrlError::UnknownParameter(name.to_owned()));
+        for (query, expected) in [
+            ("", Ok("/b/t")),
+            ("?versionId=a%2B1", Ok("/b/t?versionId=a%2B1")),
+            (
+                "?X-Amz-Signature=s&versionId=1&x-id=GetObject",
+                Ok("/b/t?versionId=1"),
+            ),
+            ("?AWSAccessKeyId=k&Signature=s&Expires=1", Ok("/b/t")),
+            ("?versionId=", Err(S3UrlError::BadVersion)),
+            ("?versionId=1&versionId=2", Err(S3UrlError::BadVersion)),
+            ("?versionid=1", unknown("versionid")),
+            ("?acl", unknown("acl")),
+        ] {
+            for base in ["https://b.s3.amazonaws.com/t", "http://h/b/t", "s3://b/t"] {
+                let url = format!("{base}{query}");
+                let path = S3Url::parse(&url).map(|object| object.path());
+                assert_eq!(path.as_deref(), expected.as_ref().copied(), "{url}");
+            }
+        }
     }
 
     #[test]

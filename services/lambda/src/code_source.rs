@@ -10,8 +10,8 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::function::CodeRef;
 use hearth_core::limits::{UNZIPPED_MAX_BYTES, ZIPPED_MAX_BYTES};
 use hearth_kit::Context;
+use hearth_kit::cloudformation::s3_object_path;
 use http::Request;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tracing::warn;
 
 use super::code;
@@ -163,12 +163,7 @@ async fn check(cx: &Context, object: ObjectName<'_>) -> Result<(), ApiError> {
             object,
         ));
     }
-    let encoded = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
-    let key: Vec<String> = object.key.split('/').map(encoded).collect();
-    let version = object.version.map(encoded);
-    let version = version.map_or_else(String::new, |version| format!("?versionId={version}"));
-    let bucket = encoded(object.bucket);
-    let request = Request::get(format!("/{bucket}/{}{version}", key.join("/")));
+    let request = Request::get(s3_object_path(object.bucket, object.key, object.version));
     let request = request.header(http::header::RANGE, "bytes=0-0");
     let no_key = || {
         let (bucket, key) = (object.bucket.to_owned(), object.key.to_owned());

@@ -136,6 +136,36 @@ def test_the_largest_template_is_deployed_and_a_larger_one_rejected(cluster, sta
     assert ended(stacks, identifier) == "DELETE_COMPLETE" and parameters(cluster, name) == {}
 
 
+def test_urls_of_templates_select_a_version(cluster, stacks, name):
+    files = cluster.client(service="s3")
+    files.create_bucket(Bucket=name)
+    files.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
+
+    def older(key, document):
+        """Stores two versions of an object, and returns the key with the query for the first one."""
+        first = files.put_object(Bucket=name, Key=key, Body=json.dumps(document("old")))["VersionId"]
+        files.put_object(Bucket=name, Key=key, Body=json.dumps(document("new")))
+        return f"{key}?versionId={urllib.parse.quote(first, safe='')}"
+
+    base = f"https://{name}.s3.amazonaws.com"
+    child = older("child", lambda value: {"Resources": {"P": parameter(f"/{name}/child", value)}})
+    part = older("part", lambda value: parameter(f"/{name}/part", value)["Properties"])
+    include = {"Fn::Transform": {"Name": "AWS::Include", "Parameters": {"Location": f"s3://{name}/{part}"}}}
+    others = {
+        "Nested": {"Type": "AWS::CloudFormation::Stack", "Properties": {"TemplateURL": f"{base}/{child}"}},
+        "Included": {"Type": "AWS::SSM::Parameter", "Properties": include},
+    }
+    root = older("root", lambda value: {"Resources": {"P": parameter(f"/{name}/root", value), **others}})
+    with pytest.raises(botocore.exceptions.ClientError, match="'version' is not supported"):
+        stacks.create_stack(StackName=name, TemplateURL=f"{base}/root?version=1")
+    identifier = stacks.create_stack(
+        StackName=name, TemplateURL=f"{base}/{root}&X-Amz-Expires=60", Capabilities=["CAPABILITY_AUTO_EXPAND"]
+    )["StackId"]
+    assert ended(stacks, identifier) == "CREATE_COMPLETE", reasons(stacks, identifier)
+    assert parameters(cluster, name) == {f"/{name}/{key}": "old" for key in ("root", "child", "part")}
+    stacks.delete_stack(StackName=name)
+
+
 def test_a_body_that_is_too_large_for_a_function_or_an_api_is_rejected(cluster, client, name):
     arn = create(client, name, {"app.py": "def handler(event, context): return len(event['body'])"})["FunctionArn"]
     client.add_permission(

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serde_json::{Map, Value, json};
 
 use super::resource_state::member_of;
-use super::{PhysicalResource, convert, get_s3, names, text};
+use super::{PhysicalResource, convert, get_s3, names, s3_object_path, text};
 use crate::{CallError, Context};
 
 /// The information about a stack that its resources need.
@@ -323,10 +323,9 @@ impl ResourceJob<'_> {
         let Some(place) = self.property("BodyS3Location") else {
             return Ok(self.property("Body").map(text));
         };
-        let mut path = format!("/{}/{}", text(&place["Bucket"]), text(&place["Key"]));
-        if let Some(version) = place["Version"].as_str().filter(|id| !id.is_empty()) {
-            path += &format!("?versionId={version}");
-        }
+        let version = text(&place["Version"]);
+        let version = Some(version.as_str()).filter(|id| !id.is_empty());
+        let path = s3_object_path(&text(&place["Bucket"]), &text(&place["Key"]), version);
         get_s3(self.cx, &path).await.map(Some)
     }
 

@@ -40,7 +40,7 @@ pub use self::physical::{PREDECESSOR, PhysicalResource, SharedListEntries};
 pub use self::resource_state::{ReadOperations, ResourceState, document, is_non_empty};
 pub use self::rows::CrudResource;
 pub use self::rules::{Digests, ResourceRules};
-pub use self::s3::{get_s3, send_s3};
+pub use self::s3::{get_s3, s3_object_path, send_s3};
 pub use self::schema::Schema;
 pub use self::tags::{TagFormat, TagOperations, TagTarget, reconcile_tags};
 use crate::CallError;
