@@ -25,6 +25,16 @@ def metric(node, name):
 
 def cloudwatch_maximum(cluster, namespace, name, **dimensions):
     """The largest value of a CloudWatch metric in the last hour, or 0."""
+    return max(statistics(cluster, "Maximum", namespace, name, dimensions), default=0)
+
+
+def lambda_sum(cluster, name, **dimensions):
+    """The sum of a metric of Lambda in the last hour."""
+    return sum(statistics(cluster, "Sum", "AWS/Lambda", name, dimensions))
+
+
+def statistics(cluster, statistic, namespace, name, dimensions):
+    """A statistic of each minute of the last hour, from GetMetricStatistics."""
     now = datetime.datetime.now(datetime.UTC)
     points = cluster.client(service="cloudwatch").get_metric_statistics(
         Namespace=namespace,
@@ -33,6 +43,6 @@ def cloudwatch_maximum(cluster, namespace, name, **dimensions):
         StartTime=now - datetime.timedelta(hours=1),
         EndTime=now + datetime.timedelta(minutes=1),
         Period=60,
-        Statistics=["Maximum"],
+        Statistics=[statistic],
     )["Datapoints"]
-    return max((point["Maximum"] for point in points), default=0)
+    return [point[statistic] for point in points]

@@ -1,16 +1,29 @@
 //! Metrics of the invoke path, for Prometheus and for CloudWatch.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use hearth_core::ids::AccountId;
-use hearth_core::metrics::SeriesKey;
+use hearth_core::metrics::{MINUTE_S, SeriesKey, Stats};
+use hearth_core::name::FunctionRef;
 use hearth_kit::{Counters, MetricScope};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 
 use crate::catalog::{FunctionKey, VersionEntry};
+use crate::sharded::ShardedMap;
 use crate::throttles::Throttles;
+
+const NAMESPACE: &str = "AWS/Lambda";
+
+/// The requests to one function URL since the last sweep.
+#[derive(Debug, Default)]
+struct UrlCounts {
+    client_errors: Stats,
+    server_errors: Stats,
+    /// The latencies in milliseconds.
+    latencies: Stats,
+}
 
 /// Metrics of the invoke path.
 #[derive(Clone, Debug)]
@@ -26,6 +39,7 @@ pub struct Metrics {
     pub(crate) functions: Gauge,
     pub(crate) records_dropped: Counter,
     pub(crate) throttles: Arc<Throttles>,
+    urls: Arc<ShardedMap<FunctionRef, Arc<Mutex<UrlCounts>>>>,
     /// The counters for CloudWatch metrics.
     pub counters: Arc<Counters>,
 }
@@ -65,6 +79,7 @@ impl Metrics {
                 "Records of invocations, calls and spans that could not be stored",
             ),
             throttles: Arc::new(Throttles::register(metrics)),
+            urls: Arc::default(),
             counters: Arc::default(),
         }
     }
@@ -75,31 +90,111 @@ impl Metrics {
     }
 
     /// Adds one to a CloudWatch count metric of a function.
-    pub fn count(&self, name: &str, account: &AccountId, function: &str, unix_ms: u64) {
-        let keys = keys(name, "Count", account, function);
-        self.counters.add(&keys, unix_ms, 1.0);
+    pub fn count(&self, name: &str, function: &FunctionRef, unix_ms: u64) {
+        self.counters
+            .add(&function_keys(name, "Count", function), unix_ms, 1.0);
+    }
+
+    /// Records CloudWatch's `AsyncEventAge`: the time from an event's acceptance to an attempt.
+    pub fn record_event_age(&self, function: &FunctionRef, age_ms: u64, unix_ms: u64) {
+        let keys = function_keys("AsyncEventAge", "Milliseconds", function);
+        self.counters.add(&keys, unix_ms, age_ms as f64);
+    }
+
+    /// Adds `count` to a CloudWatch count metric of a version that was invoked by the ARN `arn`.
+    pub fn count_invocations(
+        &self,
+        name: &str,
+        entry: &VersionEntry,
+        arn: &str,
+        count: usize,
+        unix_ms: u64,
+    ) {
+        self.counters
+            .add(&version_keys(name, entry, arn), unix_ms, count as f64);
+    }
+
+    /// Counts a request to a function URL. It takes only a lock of that URL.
+    pub fn record_url_request(&self, function: &FunctionRef, status: u16, latency_ms: u64) {
+        let pending = self.urls.get_or_insert_with(function, Arc::default);
+        let mut pending = pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let one_if = |holds: bool| Stats::from_value(f64::from(u8::from(holds)), 1.0);
+        pending
+            .client_errors
+            .merge(&one_if((400..500).contains(&status)));
+        pending.server_errors.merge(&one_if(status >= 500));
+        pending
+            .latencies
+            .merge(&Stats::from_value(latency_ms as f64, 1.0));
+    }
+
+    /// Moves the counts of function URLs to the CloudWatch counters, and removes idle URLs.
+    pub(crate) fn publish_urls(&self, unix_ms: u64) {
+        let minute_s = unix_ms / 1_000 / MINUTE_S * MINUTE_S;
+        self.urls.retain(|function, pending| {
+            let is_in_use = Arc::strong_count(pending) > 1;
+            let counts =
+                std::mem::take(&mut *pending.lock().unwrap_or_else(PoisonError::into_inner));
+            let requests = counts.latencies.count;
+            if requests <= 0.0 {
+                return is_in_use;
+            }
+            for (name, unit, stats) in [
+                ("UrlRequestCount", "Count", Stats::from_value(1.0, requests)),
+                ("Url4xxCount", "Count", counts.client_errors),
+                ("Url5xxCount", "Count", counts.server_errors),
+                ("UrlRequestLatency", "Milliseconds", counts.latencies),
+            ] {
+                for key in function_keys(name, unit, function) {
+                    self.counters
+                        .with(|buffer| buffer.add_to(&key, minute_s, &stats));
+                }
+            }
+            true
+        });
+    }
+
+    /// Records the concurrency of an account. `allocated` is its reserved and provisioned concurrency.
+    pub(crate) fn record_concurrency(
+        &self,
+        account: &AccountId,
+        unreserved: u32,
+        allocated: u64,
+        unix_ms: u64,
+    ) {
+        let scope = MetricScope {
+            namespace: NAMESPACE,
+            dimensions: &[&[]],
+        };
+        let unreserved = f64::from(unreserved);
+        let values = [
+            ("UnreservedConcurrentExecutions", "Count", unreserved),
+            (
+                "ClaimedAccountConcurrency",
+                "Count",
+                unreserved + allocated as f64,
+            ),
+        ];
+        self.counters.count(account, unix_ms, scope, &values);
     }
 
     /// Records CloudWatch's `IteratorAge`: the age of the last record of a batch from a stream.
     pub fn record_iterator_age(&self, function: &FunctionKey, age_ms: u64, unix_ms: u64) {
         let FunctionKey { account, name } = function;
-        let keys = keys("IteratorAge", "Milliseconds", account, name.as_str());
+        let keys = keys("IteratorAge", "Milliseconds", account, name.as_str(), None);
         self.counters.add(&keys, unix_ms, age_ms as f64);
     }
 
-    /// Counts a throttled invocation. The metric's series keys are cached in the version's entry,
-    /// because throttles come in floods.
-    pub(crate) fn throttled(&self, entry: &VersionEntry, unix_ms: u64) {
-        let build = || {
-            keys(
-                "Throttles",
-                "Count",
-                &entry.key.account,
-                entry.key.function.as_str(),
-            )
-        };
-        let keys = entry.telemetry.throttles.get_or_init(build);
-        self.counters.add(keys, unix_ms, 1.0);
+    /// Counts a throttled invocation. The series keys for the function's unqualified ARN are cached
+    /// in the version's entry, because throttles come in floods.
+    pub(crate) fn throttled(&self, entry: &VersionEntry, arn: &str, unix_ms: u64) {
+        let build = || version_keys("Throttles", entry, arn);
+        if arn == entry.arn {
+            let keys = entry.telemetry.throttles.get_or_init(build);
+            self.counters.add(keys, unix_ms, 1.0);
+        } else {
+            self.counters.add(&build(), unix_ms, 1.0);
+        }
     }
 
     /// Records the time until an invocation got its sandbox or gave up.
@@ -108,13 +203,49 @@ impl Metrics {
     }
 }
 
-/// Returns the series keys of a CloudWatch metric: for the function and for its account.
-fn keys(name: &str, unit: &str, account: &AccountId, function: &str) -> Vec<SeriesKey> {
+/// Returns the series keys of a CloudWatch metric: for the account, for the function, and for the
+/// function with its qualifier.
+fn keys(
+    name: &str,
+    unit: &str,
+    account: &AccountId,
+    function: &str,
+    qualifier: Option<&str>,
+) -> Vec<SeriesKey> {
+    let resource = match qualifier {
+        Some(qualifier) => format!("{function}:{qualifier}"),
+        None => function.to_owned(),
+    };
+    let named = [("FunctionName", function), ("Resource", resource.as_str())];
     let counted = MetricScope {
-        namespace: "AWS/Lambda",
-        dimensions: &[&[], &[("FunctionName", function)]],
+        namespace: NAMESPACE,
+        dimensions: &[&named[..0], &named[..1], &named[..]],
     };
     counted.keys(account, name, unit)
+}
+
+fn function_keys(name: &str, unit: &str, function: &FunctionRef) -> Vec<SeriesKey> {
+    let qualifier = function.qualifier.as_ref().map(ToString::to_string);
+    keys(
+        name,
+        unit,
+        &function.account,
+        function.name.as_str(),
+        qualifier.as_deref(),
+    )
+}
+
+/// Returns the series keys of a count metric for a version that was invoked by the ARN `arn`.
+fn version_keys(name: &str, entry: &VersionEntry, arn: &str) -> Vec<SeriesKey> {
+    let suffix = arn.strip_prefix(entry.arn.as_str());
+    let qualifier = suffix.and_then(|suffix| suffix.strip_prefix(':'));
+    keys(
+        name,
+        "Count",
+        &entry.key.account,
+        entry.key.function.as_str(),
+        qualifier,
+    )
 }
 
 /// Converts milliseconds to seconds.

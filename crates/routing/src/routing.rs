@@ -156,5 +156,25 @@ async fn sweep(functions: FunctionContext, token: CancellationToken) {
         functions.metrics.throttles.publish(functions.now().0);
         let known = i64::try_from(functions.catalog.len()).unwrap_or(i64::MAX);
         functions.metrics.functions.set(known);
+        functions.metrics.publish_urls(functions.unix_ms());
+        publish_concurrency(&functions);
+    }
+}
+
+/// Records the concurrency metrics of the accounts that had invocations since the last sweep.
+fn publish_concurrency(functions: &FunctionContext) {
+    let peaks = functions.catalog.quotas.take_unreserved_peaks();
+    if peaks.is_empty() {
+        return;
+    }
+    let (allocated, unix_ms) = (
+        functions.catalog.allocated_concurrency(),
+        functions.unix_ms(),
+    );
+    for (account, unreserved) in peaks {
+        let allocated = allocated.get(&account).copied().unwrap_or(0);
+        functions
+            .metrics
+            .record_concurrency(&account, unreserved, allocated, unix_ms);
     }
 }

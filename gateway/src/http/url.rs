@@ -106,7 +106,13 @@ pub(super) async fn handle(
                 parts: &parts,
                 request_id,
             };
-            call.respond(&mut body).await
+            let started = app.now();
+            let (response, must_close) = call.respond(&mut body).await;
+            let (status, latency_ms) = (response.status().as_u16(), app.now().since(started));
+            app.functions
+                .metrics
+                .record_url_request(&url.function, status, latency_ms);
+            (response, must_close)
         }
     };
     let mut response = without_forbidden_body(parts.version, &parts.method, response);

@@ -350,7 +350,7 @@ pub async fn run(
     lambda: &LambdaComponents,
     mut call: InvokeCall,
 ) -> Result<InvokeOutcome, ApiError> {
-    if let Err(error) = add_to_request_chain(&mut call) {
+    if let Err(error) = add_to_request_chain(lambda, &mut call) {
         lambda
             .functions
             .invoker
@@ -373,10 +373,25 @@ pub async fn run(
 }
 
 /// Adds an invocation to the chain of requests that caused it.
-pub(crate) fn add_to_request_chain(call: &mut InvokeCall) -> Result<(), ApiError> {
-    let entry = &call.entry;
-    lineage::enter(&mut call.trace_id, entry.mark, entry.may_loop)
-        .map_err(|stopped| ApiError::new(codes::RECURSIVE_INVOCATION, stopped.to_string()))
+pub(crate) fn add_to_request_chain(
+    lambda: &LambdaComponents,
+    call: &mut InvokeCall,
+) -> Result<(), ApiError> {
+    let (entry, functions) = (&call.entry, &lambda.functions);
+    let Err(stopped) = lineage::enter(&mut call.trace_id, entry.mark, entry.may_loop) else {
+        return Ok(());
+    };
+    functions.metrics.count_invocations(
+        "RecursiveInvocationsDropped",
+        entry,
+        &call.invoked_arn,
+        1,
+        functions.unix_ms(),
+    );
+    Err(ApiError::new(
+        codes::RECURSIVE_INVOCATION,
+        stopped.to_string(),
+    ))
 }
 
 /// Checks that the payload is JSON. An empty payload counts as an empty object.

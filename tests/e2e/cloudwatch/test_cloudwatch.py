@@ -7,7 +7,9 @@ import time
 import pytest
 
 from support.harness import create, invoke, until
-from support.metrics import cloudwatch_maximum
+from support.metrics import cloudwatch_maximum, lambda_sum, statistics
+from support.principals import allow, create_role
+from support.urls import ask
 
 # The line is in the embedded metric format, as Powertools writes it.
 APP = """
@@ -160,3 +162,53 @@ def test_a_queue_reports_the_age_of_its_oldest_message(cluster, name):
         every=1,
     )
     assert 1 <= age <= time.time() - before
+
+
+def test_dropped_events_and_failed_notifications_are_counted(cluster, client, name):
+    sqs = cluster.client(service="sqs")
+    url = sqs.create_queue(QueueName=name)["QueueUrl"]
+    queue = sqs.get_queue_attributes(QueueUrl=url, AttributeNames=["QueueArn"])["Attributes"]["QueueArn"]
+    role = create_role(cluster, "lambda", allow("sqs:*"))
+    failing, stopped = {"app.py": "def handler(event, context): 1 / 0"}, f"{name}-stopped"
+    create(client, name, failing, role=role, DeadLetterConfig={"TargetArn": queue})
+    client.put_function_event_invoke_config(
+        FunctionName=name, MaximumRetryAttempts=0, DestinationConfig={"OnFailure": {"Destination": queue}}
+    )
+    sqs.delete_queue(QueueUrl=url)
+    create(client, stopped, failing)
+    client.put_function_concurrency(FunctionName=stopped, ReservedConcurrentExecutions=0)
+    for function in (name, stopped):
+        client.invoke(FunctionName=function, InvocationType="Event")
+    with pytest.raises(client.exceptions.TooManyRequestsException):
+        client.invoke(FunctionName=stopped)
+
+    both = ["AsyncEventsReceived", "AsyncEventsDropped"]
+    expected = {
+        name: [*both, "Errors", "DeadLetterErrors", "DestinationDeliveryFailures"],
+        stopped: [*both, "Throttles"],
+    }
+    for function, metrics in expected.items():
+        for metric in metrics:
+            until(lambda: lambda_sum(cluster, metric, FunctionName=function) == 1, f"{metric} of {function}", every=0.2)
+            until(lambda: lambda_sum(cluster, metric, FunctionName=function, Resource=function) == 1, metric, every=0.2)
+    until(lambda: statistics(cluster, "SampleCount", "AWS/Lambda", "AsyncEventAge", {"FunctionName": name}), "the age")
+    client.delete_function(FunctionName=stopped)
+
+
+def test_function_urls_and_claimed_concurrency_are_counted(cluster, client, name):
+    create(client, name, {"app.py": "def handler(event, context): return {'statusCode': int(event['rawQueryString'])}"})
+    create(client, f"{name}-reserved", {"app.py": APP}, wait=False)
+    client.put_function_concurrency(FunctionName=f"{name}-reserved", ReservedConcurrentExecutions=37)
+    url = client.create_function_url_config(FunctionName=name, AuthType="NONE")["FunctionUrl"]
+    grant = {"FunctionName": name, "Principal": "*"}
+    client.add_permission(**grant, StatementId="url", Action="lambda:InvokeFunctionUrl", FunctionUrlAuthType="NONE")
+    client.add_permission(**grant, StatementId="api", Action="lambda:InvokeFunction")
+    for status in (200, 404, 404, 500):
+        assert ask(url, f"?{status}").status == status
+
+    for metric, count in {"UrlRequestCount": 4, "Url4xxCount": 2, "Url5xxCount": 1}.items():
+        until(lambda: lambda_sum(cluster, metric, FunctionName=name) == count, metric, every=0.2)
+    for metric, least in {"UnreservedConcurrentExecutions": 1, "ClaimedAccountConcurrency": 38}.items():
+        until(lambda: cloudwatch_maximum(cluster, "AWS/Lambda", metric) >= least, metric, every=0.2)
+    until(lambda: lambda_sum(cluster, "UrlRequestLatency", FunctionName=name) > 0, "the latency", every=0.2)
+    client.delete_function(FunctionName=f"{name}-reserved")

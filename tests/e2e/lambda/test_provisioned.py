@@ -10,6 +10,7 @@ import botocore.exceptions
 import pytest
 
 from support.harness import Cluster, create, invoke, nodes, until
+from support.metrics import lambda_sum
 from support.provisioned import wait_ready
 from support.versions import arn, document, refused, update
 
@@ -88,7 +89,7 @@ def test_a_provisioned_sandbox_is_there_before_anybody_asks(client, published):
     )
 
 
-def test_invocations_over_the_provisioned_number_run_on_demand(client, published):
+def test_invocations_over_the_provisioned_number_run_on_demand(cluster, client, published):
     put(client, published, "1", 2)
     wait_ready(client, published, "1")
 
@@ -103,6 +104,15 @@ def test_invocations_over_the_provisioned_number_run_on_demand(client, published
         )
 
     until(spilled, "two provisioned ones and two on demand")
+    for metric, least in {
+        "ProvisionedConcurrencyInvocations": 2,
+        "ProvisionedConcurrencySpilloverInvocations": 2,
+        "ProvisionedConcurrentExecutions": 1,
+        "ProvisionedConcurrencyUtilization": 0.5,
+        "ConcurrentExecutions": 1,
+    }.items():
+        version = {"FunctionName": published, "Resource": f"{published}:1"}
+        until(lambda: lambda_sum(cluster, metric, **version) >= least, metric, every=0.2)
 
 
 def test_with_all_that_is_reserved_provisioned_nothing_spills(client, published):

@@ -7,6 +7,7 @@ import pytest
 from support.async_invoke import destinations, send
 from support.at_rest import holders
 from support.harness import Cluster, create, invoke, until
+from support.metrics import lambda_sum
 from support.stand_in import Queue, StandIn
 from support.versions import refused
 
@@ -63,7 +64,7 @@ def runs(client, name, inside, times):
     return trace
 
 
-def test_a_function_that_invokes_itself_is_stopped_after_sixteen_times(client, name, inside):
+def test_a_function_that_invokes_itself_is_stopped_after_sixteen_times(cluster, client, name, inside):
     create(client, name, {"app.py": APP})
     create(client, f"{name}-other", {"app.py": APP})
     inside("")
@@ -78,6 +79,7 @@ def test_a_function_that_invokes_itself_is_stopped_after_sixteen_times(client, n
     client.put_function_recursion_config(FunctionName=name, RecursiveLoop="Allow")
     until(lambda: runs(client, name, inside, 1), "it may now")
     inside("")
+    until(lambda: lambda_sum(cluster, "RecursiveInvocationsDropped", FunctionName=name) >= 3, "the metric", every=0.2)
     client.put_function_recursion_config(FunctionName=name, RecursiveLoop="Terminate")
     runs(client, name, inside, 1)
 

@@ -8,6 +8,7 @@ import time
 import pytest
 
 from support.harness import Cluster, create, invoke, until, zipped
+from support.metrics import lambda_sum
 
 # What functions print, and short lives for those that do nothing.
 LOG = ["--log", "info,hearth::function=debug"]
@@ -338,6 +339,9 @@ def test_only_the_next_invocation_waits_for_extensions(cluster, client, name):
     report = [line for line in tail.splitlines() if line.startswith("REPORT ")]
     assert len(report) == 1 and float(re.search(r"Duration: ([0-9.]+) ms", report[0]).group(1)) > 700
     until(lambda: [one for one in printed(cluster, name) if one.get("done") == first["id"]], "post-processing")
+    until(
+        lambda: lambda_sum(cluster, "PostRuntimeExtensionsDuration", FunctionName=name) > 700, "the metric", every=0.2
+    )
 
 
 def test_a_response_comes_before_post_processing_ends(cluster, client, name):

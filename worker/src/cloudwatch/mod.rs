@@ -9,7 +9,7 @@ pub(crate) mod serve;
 mod store;
 pub(crate) mod usage;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -44,7 +44,7 @@ const FILE: &str = "metrics.sqlite";
 
 /// The counters for the invocations of one version that fall in the same minute and used the same
 /// qualifier.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct InvocationCounts {
     at_s: u64,
     qualifier: String,
@@ -53,7 +53,21 @@ struct InvocationCounts {
     provisioned: f64,
     /// The durations in milliseconds.
     durations: Stats,
+    /// The times that extensions ran after the runtime was done, in milliseconds.
+    extensions: Stats,
 }
+
+/// The sandboxes of one version at the time of a write.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ConcurrencySample {
+    pub(crate) busy: u32,
+    pub(crate) provisioned_busy: u32,
+    pub(crate) provisioned_ready: u32,
+    /// Whether the version has provisioned concurrency on any worker.
+    pub(crate) has_provisioned: bool,
+}
+
+type VersionSamples = HashMap<VersionKey, ConcurrencySample>;
 
 /// The measurements of a completed invocation.
 #[derive(Clone, Copy, Debug)]
@@ -173,10 +187,10 @@ impl MetricsRecorder {
     }
 
     /// Removes the counted values and returns them by account. `busy` has the running invocations
-    /// of each function. The invocations are also added to `exported`.
+    /// of each version. The invocations are also added to `exported`.
     fn take(
         &self,
-        busy: &BTreeMap<(AccountId, String), u32>,
+        busy: &VersionSamples,
         exported: &FunctionMetrics,
     ) -> Vec<(AccountId, Vec<Point>)> {
         let mut functions = Vec::new();
@@ -192,7 +206,9 @@ impl MetricsRecorder {
         });
         export(exported, &functions, self.clock.monotonic_ms());
         let mut table = AccountPoints::new();
-        let mut running = busy.clone();
+        let at_s = self.minute_s();
+        let mut running = busy_by_function(busy);
+        let mut counted = HashSet::new();
         for (version, all) in &functions {
             let function = (
                 version.account.clone(),
@@ -200,11 +216,23 @@ impl MetricsRecorder {
             );
             let count = running.entry(function).or_default();
             *count = (*count).max(1);
+            let sample = busy.get(version).copied().unwrap_or_default();
             for counts in all {
-                add(&mut table, version, counts);
+                add(&mut table, version, counts, sample);
+            }
+            counted.insert(version);
+        }
+        // A long invocation has no counts until it completes.
+        for (version, sample) in busy {
+            if sample.provisioned_busy > 0 && !counted.contains(version) {
+                let counts = InvocationCounts {
+                    at_s,
+                    qualifier: version.version.to_string(),
+                    ..InvocationCounts::default()
+                };
+                add(&mut table, version, &counts, *sample);
             }
         }
-        let at_s = self.minute_s();
         let mut sums: BTreeMap<&AccountId, u32> = BTreeMap::new();
         for ((account, function), count) in running.iter().filter(|(_, count)| **count > 0) {
             *sums.entry(account).or_default() += count;
@@ -221,7 +249,7 @@ impl MetricsRecorder {
     }
 
     /// Writes the counted values to the store.
-    async fn write(&self, busy: &BTreeMap<(AccountId, String), u32>, exported: &FunctionMetrics) {
+    async fn write(&self, busy: &VersionSamples, exported: &FunctionMetrics) {
         let Some(store) = self.store.clone() else {
             return;
         };
@@ -252,35 +280,41 @@ impl MetricsRecorder {
 impl SandboxCounters {
     /// Counts a completed invocation.
     pub(crate) fn record_invocation(&self, arn: &str, invoked: InvocationSample) {
+        let one_if = |holds: bool| if holds { 1.0 } else { 0.0 };
+        self.update(arn, |counts| {
+            counts.errors += one_if(invoked.is_error);
+            counts.provisioned += one_if(invoked.is_provisioned);
+            counts.durations.merge(&milliseconds(invoked.duration_us));
+        });
+    }
+
+    /// Records the time that an invocation's extensions ran after the runtime was done.
+    pub(crate) fn record_extensions(&self, arn: &str, duration_us: u64) {
+        self.update(arn, |counts| {
+            counts.extensions.merge(&milliseconds(duration_us))
+        });
+    }
+
+    /// Changes the counters of the current minute and the qualifier of `arn`.
+    fn update(&self, arn: &str, change: impl FnOnce(&mut InvocationCounts)) {
         let at_s = self.all.minute_s();
         let function = Arn::parts(arn).type_and_id().1;
         let qualifier = function
             .split_once(':')
             .map_or("", |(_, qualifier)| qualifier);
-        let duration = Stats::from_value(
-            Duration::from_micros(invoked.duration_us).as_secs_f64() * 1_000.0,
-            1.0,
-        );
-        let one_if = |holds: bool| if holds { 1.0 } else { 0.0 };
-        let errors = one_if(invoked.is_error);
-        let provisioned = one_if(invoked.is_provisioned);
         let mut all = locked(&self.invocations);
         let is_same =
-            |counts: &&mut InvocationCounts| counts.at_s == at_s && counts.qualifier == qualifier;
-        match all.iter_mut().find(is_same) {
-            Some(counts) => {
-                counts.errors += errors;
-                counts.provisioned += provisioned;
-                counts.durations.merge(&duration);
-            }
-            None => all.push(InvocationCounts {
+            |counts: &InvocationCounts| counts.at_s == at_s && counts.qualifier == qualifier;
+        let found = all.iter().position(is_same);
+        let index = found.unwrap_or(all.len());
+        if found.is_none() {
+            all.push(InvocationCounts {
                 at_s,
                 qualifier: qualifier.to_owned(),
-                errors,
-                provisioned,
-                durations: duration,
-            }),
+                ..InvocationCounts::default()
+            });
         }
+        change(&mut all[index]);
     }
 
     /// Records the metrics in a log line that uses CloudWatch's embedded metric format. Other lines
@@ -288,6 +322,23 @@ impl SandboxCounters {
     pub(crate) fn record_log_line(&self, account: &AccountId, line: &[u8]) {
         self.all.add_embedded(account, line);
     }
+}
+
+fn milliseconds(us: u64) -> Stats {
+    Stats::from_value(Duration::from_micros(us).as_secs_f64() * 1_000.0, 1.0)
+}
+
+/// Returns the number of running invocations of each function.
+fn busy_by_function(samples: &VersionSamples) -> BTreeMap<(AccountId, String), u32> {
+    let mut busy: BTreeMap<(AccountId, String), u32> = BTreeMap::new();
+    for (version, sample) in samples {
+        let function = (
+            version.account.clone(),
+            version.function.as_str().to_owned(),
+        );
+        *busy.entry(function).or_default() += sample.busy;
+    }
+    busy
 }
 
 /// Adds invocations to the Prometheus counters by account and function.
@@ -341,7 +392,12 @@ fn concurrent(
 
 /// Adds the metrics of a version's invocations, with AWS's dimensions. Source:
 /// <https://docs.aws.amazon.com/lambda/latest/dg/monitoring-metrics-types.html>
-fn add(table: &mut AccountPoints, version: &VersionKey, counts: &InvocationCounts) {
+fn add(
+    table: &mut AccountPoints,
+    version: &VersionKey,
+    counts: &InvocationCounts,
+    sample: ConcurrencySample,
+) {
     let function = version.function.as_str();
     let resource = match counts.qualifier.as_str() {
         "" => function.to_owned(),
@@ -360,23 +416,81 @@ fn add(table: &mut AccountPoints, version: &VersionKey, counts: &InvocationCount
     if is_alias {
         sets.push(&executed[..]);
     }
+    let values = values(counts, sample);
+    let busy = Stats::from_value(f64::from(sample.busy.max(1)), 1.0);
+    let points = table.entry(version.account.clone()).or_default();
+    for dimensions in sets {
+        for (name, unit, stats) in &values {
+            points.push(point(name, unit, dimensions, counts.at_s, stats.clone()));
+        }
+        // The concurrency of a function and of an account is a sum over versions, added elsewhere.
+        if dimensions.len() > 1 {
+            points.push(point(
+                "ConcurrentExecutions",
+                "Count",
+                dimensions,
+                counts.at_s,
+                busy.clone(),
+            ));
+        }
+    }
+}
+
+/// Returns the name, unit and values of each metric that has values.
+fn values(
+    counts: &InvocationCounts,
+    sample: ConcurrencySample,
+) -> Vec<(&'static str, &'static str, Stats)> {
     let all = counts.durations.count;
     let mut errors = Stats::from_value(0.0, all - counts.errors);
     errors.merge(&Stats::from_value(1.0, counts.errors));
-    let points = table.entry(version.account.clone()).or_default();
-    for dimensions in sets {
-        let values = [
-            (("Invocations", "Count"), Stats::from_value(1.0, all)),
-            (("Errors", "Count"), errors.clone()),
-            (("Duration", "Milliseconds"), counts.durations.clone()),
-        ];
-        let provisioned = ("ProvisionedConcurrencyInvocations", "Count");
-        let provisioned = (provisioned, Stats::from_value(1.0, counts.provisioned));
-        let provisioned = Some(provisioned).filter(|_| counts.provisioned > 0.0);
-        for ((name, unit), stats) in values.into_iter().chain(provisioned) {
-            points.push(point(name, unit, dimensions, counts.at_s, stats));
-        }
+    let ones = |count: f64| Stats::from_value(1.0, count);
+    let mut values = vec![
+        ("Invocations", "Count", ones(all)),
+        ("Errors", "Count", errors),
+        ("Duration", "Milliseconds", counts.durations.clone()),
+        (
+            "PostRuntimeExtensionsDuration",
+            "Milliseconds",
+            counts.extensions.clone(),
+        ),
+        (
+            "ProvisionedConcurrencyInvocations",
+            "Count",
+            ones(counts.provisioned),
+        ),
+    ];
+    if sample.has_provisioned {
+        values.push((
+            "ProvisionedConcurrencySpilloverInvocations",
+            "Count",
+            ones(all - counts.provisioned),
+        ));
     }
+    // An invocation that completed between two samples kept one sandbox busy.
+    let busy = sample
+        .provisioned_busy
+        .max(u32::from(counts.provisioned > 0.0));
+    if busy > 0 {
+        let (busy, ready) = (
+            f64::from(busy),
+            f64::from(sample.provisioned_ready.max(busy)),
+        );
+        values.extend([
+            (
+                "ProvisionedConcurrentExecutions",
+                "Count",
+                Stats::from_value(busy, 1.0),
+            ),
+            (
+                "ProvisionedConcurrencyUtilization",
+                "None",
+                Stats::from_value(busy / ready, 1.0),
+            ),
+        ]);
+    }
+    values.retain(|(_, _, stats)| stats.count > 0.0);
+    values
 }
 
 impl Engine {
@@ -387,14 +501,14 @@ impl Engine {
 
     /// Writes the metrics counted so far to the store.
     pub(crate) async fn write_metrics(&self) {
-        let mut busy: BTreeMap<(AccountId, String), u32> = BTreeMap::new();
+        let mut samples = VersionSamples::new();
         for pool in self.all_pools() {
-            let function = (
-                pool.key.account.clone(),
-                pool.key.function.as_str().to_owned(),
-            );
-            *busy.entry(function).or_default() += pool.counts().busy;
+            let runnable = self.sources.catalog.find(&pool.key);
+            let has_provisioned =
+                runnable.is_some_and(|version| version.pools.provisioned.is_some());
+            samples.insert(pool.key.clone(), pool.concurrency(has_provisioned));
         }
+        let busy = busy_by_function(&samples);
         let running = busy.iter().map(|((account, function), count)| {
             let labels = vec![account.as_str().to_owned(), function.clone()];
             (labels, f64::from(*count))
@@ -403,7 +517,7 @@ impl Engine {
         exported
             .concurrency
             .update(running, self.node_env.clock.monotonic_ms());
-        self.measured().write(&busy, exported).await;
+        self.measured().write(&samples, exported).await;
     }
 
     /// Writes the metrics and the usage counted so far.
@@ -461,6 +575,26 @@ mod tests {
     use super::*;
     use crate::test_support::version;
 
+    #[test]
+    fn provisioned_concurrency_has_spillover_and_utilization() {
+        let counts = InvocationCounts {
+            provisioned: 3.0,
+            durations: Stats::from_value(10.0, 5.0),
+            ..InvocationCounts::default()
+        };
+        let sample = ConcurrencySample {
+            provisioned_ready: 4,
+            has_provisioned: true,
+            ..ConcurrencySample::default()
+        };
+        let all = values(&counts, sample);
+        let sum = |wanted: &str| all.iter().find(|one| one.0 == wanted).map(|one| one.2.sum);
+        assert_eq!(sum("ProvisionedConcurrencySpilloverInvocations"), Some(2.0));
+        assert_eq!(sum("ProvisionedConcurrentExecutions"), Some(1.0));
+        assert_eq!(sum("ProvisionedConcurrencyUtilization"), Some(0.25));
+        assert_eq!(sum("PostRuntimeExtensionsDuration"), None);
+    }
+
     #[tokio::test]
     async fn invocations_and_log_lines_become_metrics() {
         let dir = tempfile::tempdir().unwrap();
@@ -485,7 +619,7 @@ mod tests {
         drop(counters);
         let registry = hearth_node::metrics::Metrics::new("worker");
         let exported = FunctionMetrics::new(&registry);
-        measured.write(&BTreeMap::new(), &exported).await;
+        measured.write(&VersionSamples::new(), &exported).await;
         // A counter is 0 in its first scrape.
         registry.render();
         let text = registry.render();

@@ -121,6 +121,9 @@ impl Sandbox {
         let now = self.clock.monotonic_us();
         let overhead_us = now.saturating_sub(post.runtime_done_us.unwrap_or(now));
         self.metrics.times.extensions.observe(seconds(overhead_us));
+        if let Some(measured) = self.log.measured() {
+            measured.record_extensions(&post.invoked_arn, overhead_us);
+        }
         let status = status.unwrap_or_else(|| post.status.clone());
         if status == EndStatus::Timeout {
             self.log_timeout(&post.request_id);

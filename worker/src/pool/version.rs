@@ -10,6 +10,7 @@ use hearth_core::ids::{MonotonicMs, VersionKey};
 use hearth_core::limits::MEMORY_PER_VCPU_MIB;
 use sha2::{Digest as _, Sha256};
 
+use crate::cloudwatch::ConcurrencySample;
 use crate::logs::VersionLog;
 use crate::pool::SharedPoolState;
 use crate::pool::history::InvocationHistory;
@@ -317,6 +318,17 @@ impl VersionPool {
         PoolCounts {
             idle: free(&inner.warm),
             ..inner.warm.counts()
+        }
+    }
+
+    /// Returns the number of busy sandboxes, for CloudWatch.
+    pub(crate) fn concurrency(&self, has_provisioned: bool) -> ConcurrencySample {
+        let inner = self.inner();
+        ConcurrencySample {
+            busy: inner.warm.counts().busy,
+            provisioned_busy: inner.warm.busy_kept(),
+            provisioned_ready: inner.warm.kept().ready,
+            has_provisioned,
         }
     }
 

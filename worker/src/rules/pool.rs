@@ -146,6 +146,11 @@ impl WarmPool {
         self.kept.contains(&id)
     }
 
+    /// Returns the number of provisioned sandboxes that are running an invocation.
+    pub(crate) fn busy_kept(&self) -> u32 {
+        u32::try_from(self.kept.intersection(&self.busy).count()).unwrap_or(u32::MAX)
+    }
+
     /// Returns the counts of provisioned sandboxes.
     pub(crate) fn kept(&self) -> ProvisionedCounts {
         let starting = self.kept.intersection(&self.starting).count();

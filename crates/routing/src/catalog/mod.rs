@@ -147,6 +147,8 @@ pub struct FunctionRecord {
     urls: BTreeMap<Qualifier, Arc<UrlConfig>>,
     event_invoke: BTreeMap<Qualifier, EventInvokeFields>,
     tags: BTreeMap<String, String>,
+    /// The concurrency that the function takes from its account: reserved or provisioned.
+    allocated: u64,
     edition: DocumentVersion,
 }
 
@@ -178,6 +180,7 @@ impl FunctionRecord {
             event_invoke: event_invoke
                 .map(|(of, config)| (of.clone(), config.members.clone()))
                 .collect(),
+            allocated: function.dedicated_concurrency(),
             edition: DocumentVersion::of(function),
         }
     }
@@ -310,6 +313,19 @@ impl Catalog {
             }
         });
         accounts
+    }
+
+    /// Returns the reserved and provisioned concurrency of the accounts that have any.
+    pub(crate) fn allocated_concurrency(&self) -> BTreeMap<AccountId, u64> {
+        let mut sums: BTreeMap<AccountId, u64> = BTreeMap::new();
+        self.functions.for_each(|key, known| {
+            if let CatalogSlot::Live(record) = known
+                && record.allocated > 0
+            {
+                *sums.entry(key.account.clone()).or_default() += record.allocated;
+            }
+        });
+        sums
     }
 
     /// Returns the names of an account's functions.

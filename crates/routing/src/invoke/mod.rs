@@ -345,7 +345,9 @@ impl Invoker {
 
     fn count_throttle(&self, call: &InvokeCall) {
         let unix_ms = self.parts.node_env.clock.unix_ms();
-        self.parts.metrics.throttled(&call.entry, unix_ms);
+        self.parts
+            .metrics
+            .throttled(&call.entry, &call.invoked_arn, unix_ms);
     }
 
     /// Runs an invocation on the version that its entry names.
@@ -508,6 +510,10 @@ impl Invoker {
         };
         let worker = slot.worker.id.0;
         slot.mark_used();
+        let settings = &call.entry.terms;
+        let _running = settings
+            .quota
+            .begin_run(settings.pools.provisioned.is_some());
         let reply = sent.reply().instrument(debug_span!("function", worker));
         match tokio::time::timeout(self.timeout(Duration::from_millis(budget_ms)), reply).await {
             Ok(result) => Ok(result),

@@ -6,7 +6,7 @@
 //!
 //! This module does not limit the number of invocations in flight. The workers' permits do that.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -96,6 +96,23 @@ pub(crate) struct PoolQuota {
     /// The number of spare permits: those that were free and unneeded when the leader last reported
     /// "limit reached", minus those that new invocations have claimed since.
     spare: AtomicU32,
+    /// The invocations of this gateway that run on the account's unreserved concurrency.
+    unreserved: AtomicU32,
+    /// One more than the highest value of `unreserved` since the last sample. Zero: nothing started.
+    peak: AtomicU32,
+}
+
+/// An invocation that counts as running until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct RunningGuard<'a> {
+    quota: &'a PoolQuota,
+    weight: u32,
+}
+
+impl Drop for RunningGuard<'_> {
+    fn drop(&mut self) {
+        self.quota.unreserved.fetch_sub(self.weight, Relaxed);
+    }
 }
 
 impl Default for PoolQuota {
@@ -117,6 +134,8 @@ impl PoolQuota {
             requests: RateLimiter::new(0, 1_000),
             rejected_until: AtomicU64::new(0),
             spare: AtomicU32::new(0),
+            unreserved: AtomicU32::new(0),
+            peak: AtomicU32::new(0),
         };
         quota.set(units, limits);
         quota
@@ -128,6 +147,25 @@ impl PoolQuota {
         if self.units.swap(units, Relaxed) != units {
             self.rejected_until.store(0, Relaxed);
         }
+    }
+
+    /// Counts a running invocation for the account's concurrency metrics. Reserved and provisioned
+    /// concurrency add nothing, because they are claimed whether or not they are used.
+    pub(crate) fn begin_run(&self, is_provisioned: bool) -> RunningGuard<'_> {
+        let weight = u32::from(!self.is_reserved && !is_provisioned);
+        let running = self.unreserved.fetch_add(weight, Relaxed) + weight;
+        self.peak.fetch_max(running + 1, Relaxed);
+        RunningGuard {
+            quota: self,
+            weight,
+        }
+    }
+
+    /// Returns the peak of unreserved invocations since the last call, or `None` for an idle pool.
+    fn take_peak(&self) -> Option<u32> {
+        let running = self.unreserved.load(Relaxed);
+        let next = if running > 0 { running + 1 } else { 0 };
+        self.peak.swap(next, Relaxed).checked_sub(1)
     }
 
     /// Returns AWS's reason when too many invocations are in flight.
@@ -362,6 +400,18 @@ impl Quotas {
         }
     }
 
+    /// Returns the peak of unreserved invocations since the last call, for each account that had
+    /// any invocation.
+    pub(crate) fn take_unreserved_peaks(&self) -> BTreeMap<AccountId, u32> {
+        let mut peaks: BTreeMap<AccountId, u32> = BTreeMap::new();
+        for (key, quota) in &self.known().pools {
+            if let Some(peak) = quota.take_peak() {
+                *peaks.entry(key.account.clone()).or_default() += peak;
+            }
+        }
+        peaks
+    }
+
     /// Removes the limits that no function needs any more.
     pub(crate) fn sweep(&self) {
         let mut known = self.known();
@@ -475,5 +525,18 @@ mod tests {
         let known = quotas.known();
         assert_eq!((known.pools.len(), known.functions.len()), (1, 1));
         drop(retained);
+    }
+
+    #[test]
+    fn the_peak_counts_unreserved_invocations_and_an_idle_pool_has_none() {
+        let quota = PoolQuota::default();
+        assert_eq!(quota.take_peak(), None);
+        let long = quota.begin_run(false);
+        drop(quota.begin_run(false));
+        assert_eq!(quota.take_peak(), Some(2));
+        drop(long);
+        assert_eq!((quota.take_peak(), quota.take_peak()), (Some(1), None));
+        drop(quota.begin_run(true));
+        assert_eq!(quota.take_peak(), Some(0));
     }
 }

@@ -210,7 +210,7 @@ async fn invoke(
     };
     let mut call = prepare(lambda(cx), invocation).await?;
     if call.entry.durable.is_some() {
-        add_to_request_chain(&mut call)?;
+        add_to_request_chain(lambda(cx), &mut call)?;
         let receiver = ResultReceiver::Operation {
             execution: job.key.clone(),
             id: operation.id.clone(),

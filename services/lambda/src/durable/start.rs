@@ -43,7 +43,7 @@ pub async fn invoke(
         crate::invoke::check_restored(&outcome)?;
         return Ok((outcome, None));
     }
-    crate::invoke::add_to_request_chain(&mut call)?;
+    crate::invoke::add_to_request_chain(lambda, &mut call)?;
     let executions = lambda.functions.invoker.durable().map_err(api_error)?;
     let is_event = false;
     let started = executions
@@ -61,13 +61,22 @@ pub(crate) async fn accept(
     mut call: InvokeCall,
     name: Option<&str>,
 ) -> Result<String, ApiError> {
-    crate::invoke::add_to_request_chain(&mut call)?;
+    crate::invoke::add_to_request_chain(lambda, &mut call)?;
     let executions = lambda.functions.invoker.durable().map_err(api_error)?;
     let is_event = true;
     let started = executions
         .start(&call, ExecutionStart { name, is_event })
         .await;
-    started.map_err(of_start)
+    let arn = started.map_err(of_start)?;
+    let (metrics, unix_ms) = (&lambda.functions.metrics, lambda.functions.unix_ms());
+    metrics.count_invocations(
+        "AsyncEventsReceived",
+        &call.entry,
+        &call.invoked_arn,
+        1,
+        unix_ms,
+    );
+    Ok(arn)
 }
 
 /// Rejects an execution name for a function that is not durable.

@@ -11,12 +11,12 @@ use hearth_records::Trigger;
 use hearth_routing::{InvocationOrigin, InvokeOutcome};
 use tracing::debug;
 
-use super::EventRunner;
 use super::log::LeasedEvent;
 use super::log_time::LogTime;
 use super::notify::{self, EventCompletion};
 use super::run::{ResolvedFunction, RunParams, find, run};
 use super::run_slots::RunSlot;
+use super::{EventRunner, function_ref};
 use crate::events::retry::{EventDecision, RetryRules, after_attempt, before_attempt};
 
 /// Runs an event that this gateway has leased, and notifies the function's destinations if that
@@ -46,7 +46,10 @@ pub(super) async fn attempt(
                 return settle(events, event, found.ok(), decision, None).await;
             }
             None => match &found {
-                Ok(found) => run(events, run_of(&event), found).await,
+                Ok(found) => {
+                    record_age(events, entry, time.at(events.functions.now()));
+                    run(events, run_of(&event), found).await
+                }
                 Err(end) => (*end, None),
             },
         };
@@ -78,6 +81,9 @@ async fn settle(
     decision: EventDecision,
     outcome: Option<InvokeOutcome>,
 ) -> MessageChange {
+    if decision.drops_event() {
+        events.count("AsyncEventsDropped", &function(&event.entry));
+    }
     if let (EventDecision::Deliver { condition, .. }, Some(found)) = (decision, found) {
         let ending = EventCompletion {
             at: UnixMs(events.functions.unix_ms()),
@@ -99,12 +105,18 @@ async fn settle(
     }
 }
 
+fn record_age(events: &EventRunner, entry: &Event, now: UnixMs) {
+    let (functions, age_ms) = (
+        &events.functions,
+        now.0.saturating_sub(entry.progress.counted_from.0),
+    );
+    functions
+        .metrics
+        .record_event_age(&function(entry), age_ms, functions.unix_ms());
+}
+
 fn function(entry: &Event) -> FunctionRef {
-    FunctionRef {
-        account: entry.function.account.clone(),
-        name: entry.function.function.clone(),
-        qualifier: entry.details.qualifier.clone(),
-    }
+    function_ref(&entry.function, &entry.details)
 }
 
 fn run_of(event: &LeasedEvent) -> RunParams {

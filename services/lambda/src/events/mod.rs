@@ -35,7 +35,7 @@ use std::time::Duration;
 
 use hearth_aws_client::{Sender, Services};
 use hearth_core::error::{Error, ErrorCode, Result};
-use hearth_core::events::{Event, FunctionKey};
+use hearth_core::events::{Event, EventDetails, FunctionKey};
 use hearth_core::iam::LAMBDA_SERVICE;
 use hearth_core::ids::{AccountId, NodeId, UnixMs};
 use hearth_core::messages::{AttemptProgress, LeaseId, MessagePhase};
@@ -179,18 +179,19 @@ impl EventRunner {
 
     /// Stores a client's event. When this returns, the event survives the loss of any machine.
     pub async fn accept(&self, event: NewEvent) -> Result<()> {
-        let function = event.function.clone();
+        let function = function_ref(&event.function, &event.details);
         self.log.append(event).await?;
         self.metrics.accepted.inc();
-        let functions = &self.functions;
-        let metrics = &functions.metrics;
-        metrics.count(
-            "AsyncEventsReceived",
-            &function.account,
-            function.function.as_str(),
-            functions.unix_ms(),
-        );
+        self.count("AsyncEventsReceived", &function);
         Ok(())
+    }
+
+    /// Adds one to a CloudWatch metric of a function.
+    fn count(&self, metric: &str, function: &FunctionRef) {
+        let functions = &self.functions;
+        functions
+            .metrics
+            .count(metric, function, functions.unix_ms());
     }
 
     /// Notifies a function's destinations that an asynchronously started durable execution has
@@ -202,11 +203,7 @@ impl EventRunner {
         accepted: UnixMs,
         outcome: InvokeOutcome,
     ) -> Result<()> {
-        let function = FunctionRef {
-            account: event.function.account.clone(),
-            name: event.function.function.clone(),
-            qualifier: event.details.qualifier.clone(),
-        };
+        let function = function_ref(&event.function, &event.details);
         let found = match self.find(&function).await {
             Ok(found) => found,
             Err(AttemptOutcome::FunctionDeleted) => return Ok(()),
@@ -218,6 +215,7 @@ impl EventRunner {
         let condition = if outcome.function_error.is_empty() {
             CompletionCondition::Success
         } else {
+            self.count("AsyncEventsDropped", &function);
             CompletionCondition::RetriesExhausted
         };
         let entry = Event {
@@ -300,5 +298,14 @@ impl EventRunner {
 
     pub(crate) fn node_id(&self) -> NodeId {
         self.functions.invoker.node_id()
+    }
+}
+
+/// Returns the function of an event, with the qualifier that the event was sent to.
+fn function_ref(function: &FunctionKey, details: &EventDetails) -> FunctionRef {
+    FunctionRef {
+        account: function.account.clone(),
+        name: function.function.clone(),
+        qualifier: details.qualifier.clone(),
     }
 }

@@ -21,9 +21,9 @@ use hearth_routing::{
 };
 use tracing::{debug, info, warn};
 
-use super::EventRunner;
 use super::log::{EventLog, LeasedEvent, NewEvent};
 use super::settle::TRIES_AWAY;
+use super::{EventRunner, function_ref};
 use crate::events::document::{
     BUS_SOURCE, DeadLetter, Invocation, Response, bus_detail_type, object_key, sanitize_for_message,
 };
@@ -110,18 +110,20 @@ pub(super) async fn notify_all(
     drop(outcome);
     if let Some((arn, records)) = records {
         let result = send_to_destination(events, &sender, ending, arn, records).await;
-        message_of(events, ending, arn, result);
+        report_failure(events, ending, arn, "DestinationDeliveryFailures", result);
     }
     if let Some((arn, letter)) = letter {
         let result = to_dead_letters(events, &sender, ending, arn, letter).await;
-        message_of(events, ending, arn, result);
+        report_failure(events, ending, arn, "DeadLetterErrors", result);
     }
 }
 
-fn message_of(
+/// Logs a failed notification, and counts it in the CloudWatch metric `metric`.
+fn report_failure(
     events: &EventRunner,
     ending: &EventCompletion<'_>,
     arn: &str,
+    metric: &str,
     result: Result<(), NotifyError>,
 ) {
     let Err(error) = result else {
@@ -129,15 +131,7 @@ fn message_of(
     };
     events.metrics.destination_failures.inc();
     let entry = &ending.event.entry;
-    let (account, function) = (&entry.function.account, entry.function.function.as_str());
-    let functions = &events.functions;
-    let metrics = &functions.metrics;
-    metrics.count(
-        "DestinationDeliveryFailures",
-        account,
-        function,
-        functions.unix_ms(),
-    );
+    events.count(metric, &function_ref(&entry.function, &entry.details));
     warn!(
         %error,
         arn,
@@ -339,7 +333,9 @@ async fn send_to_function(
         },
         payload: record.into(),
     };
+    let function = function_ref(&event.function, &event.details);
     append(&events.log, event).await?;
+    events.count("AsyncEventsReceived", &function);
     Ok(())
 }
 

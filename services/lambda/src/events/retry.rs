@@ -140,6 +140,16 @@ impl EventDecision {
         }
     }
 
+    /// Whether the event completes without a successful run, as AWS's `AsyncEventsDropped` counts.
+    /// That includes events that go to a dead-letter queue or a destination.
+    pub fn drops_event(self) -> bool {
+        match self {
+            Self::RetryAt { .. } => false,
+            Self::Deliver { condition, .. } => condition.is_failure(),
+            Self::Drop => true,
+        }
+    }
+
     /// Whether the attempt that led to this decision counts toward the retry limit.
     pub fn burns_attempt(self) -> bool {
         match self {
@@ -538,5 +548,27 @@ mod tests {
             }
             prop_assert!(now.0 <= age_s * 1_000 + 30_000);
         }
+    }
+
+    #[test]
+    fn every_completion_without_success_drops_the_event() {
+        let (rules, mut progress) = (
+            RetryRules::from_config(None, 1_000),
+            AttemptProgress::new(UnixMs(0)),
+        );
+        progress.attempts = 1 + EVENT_RETRIES_MAX;
+        for (outcome, is_dropped) in [
+            (AttemptOutcome::Succeeded, false),
+            (AttemptOutcome::Throttled, false),
+            (AttemptOutcome::FunctionError, true),
+            (AttemptOutcome::ZeroConcurrency, true),
+            (AttemptOutcome::RecursiveLoop, true),
+            (AttemptOutcome::FunctionDeleted, true),
+        ] {
+            let decision = after_attempt(outcome, &progress, &rules, UnixMs(1), 0);
+            assert_eq!(decision.drops_event(), is_dropped, "{outcome:?}");
+        }
+        let too_old = before_attempt(&progress, &rules, UnixMs(u64::MAX));
+        assert!(too_old.is_some_and(EventDecision::drops_event));
     }
 }

@@ -95,6 +95,14 @@ pub(crate) async fn run(
         return (AttemptOutcome::FunctionDeleted, None);
     }
     if lineage::enter(&mut call.trace_id, version.mark, version.may_loop).is_err() {
+        let (metrics, unix_ms) = (&events.functions.metrics, events.functions.unix_ms());
+        metrics.count_invocations(
+            "RecursiveInvocationsDropped",
+            version,
+            &call.invoked_arn,
+            1,
+            unix_ms,
+        );
         events
             .functions
             .invoker

@@ -367,6 +367,16 @@ impl Reader {
             self.receiver
                 .monitor
                 .warn(&self.events, what, &format!("{stopped} messages"));
+            if let ResolvedReceiver::Function(found) = found {
+                let (functions, version) = (&self.events.functions, &found.version);
+                functions.metrics.count_invocations(
+                    "RecursiveInvocationsDropped",
+                    version,
+                    &version.arn,
+                    stopped,
+                    functions.unix_ms(),
+                );
+            }
         }
         messages
     }

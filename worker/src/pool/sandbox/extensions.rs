@@ -45,6 +45,7 @@ pub(super) struct ExtensionState {
 #[derive(Debug)]
 pub(crate) struct PostRuntimePhase {
     pub(crate) request_id: String,
+    pub(crate) invoked_arn: String,
     pub(crate) trace_id: String,
     pub(crate) taken_us: u64,
     pub(crate) responded_us: u64,
@@ -351,6 +352,7 @@ impl Sandbox {
         };
         let mut post = Box::new(PostRuntimePhase {
             request_id: current.invocation.request_id.clone(),
+            invoked_arn: current.invocation.invoked_arn.clone(),
             trace_id: current.invocation.trace_id.clone(),
             taken_us: current.taken_us,
             responded_us: now,
