@@ -32,6 +32,7 @@ use serde_json::{Map, Value};
 
 use crate::app::App;
 use crate::endpoint::PublicEndpoint;
+use crate::http::failures;
 use crate::proxy::RequiredPermission;
 use crate::services::check_started;
 use crate::web::OutboundClient;
@@ -174,6 +175,7 @@ fn unexpected(reply: &ControlReply) -> Error {
 
 /// Returns the error of an invocation that a service requested.
 fn invocation_error(error: ApiError) -> Error {
+    failures::note(|| error.log_text());
     let code = match error.code() {
         codes::ACCESS_DENIED => ErrorCode::AccessDenied,
         _ => ErrorCode::Unavailable,
@@ -343,6 +345,9 @@ impl Platform for App {
         let caller = ResourceInvoker(invocation);
         let call = self.prepare_call(&caller, invocation, payload).await?;
         let outcome = run(&self.lambda, call).await.map_err(invocation_error)?;
+        if !outcome.function_error.is_empty() {
+            failures::note(|| "the function returned an error".to_owned());
+        }
         Ok(InvocationOutput {
             payload: outcome.payload,
             is_error: !outcome.function_error.is_empty(),
@@ -375,7 +380,8 @@ impl Platform for App {
             }
             self.record_call(&call, &cx.request.id, 200);
         }
-        Ok(response?.of_call(operation))
+        let output = response.inspect_err(|error| failures::note(|| error.log_text()))?;
+        Ok(output.of_call(operation))
     }
 
     fn operation(&self, service: &str, operation: &str) -> Option<&'static Operation> {
@@ -439,6 +445,10 @@ impl Platform for App {
             .await?
             .fetch(account, request, names)
             .await
+            // The message is left out, because it may quote a URL with credentials.
+            .inspect_err(|error| {
+                failures::note(|| format!("an HTTP request failed: {}", error.code))
+            })
     }
 
     fn address(&self) -> String {

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use http::StatusCode;
+use http::{Response, StatusCode};
 
 use crate::codes;
 
@@ -115,6 +115,10 @@ fn status_code(status: u16) -> StatusCode {
     StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
+/// A response extension with the cause of a server error, for the log. It is not sent to the client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailureCause(pub String);
+
 /// An error with its message for the client.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {message}", code.name)]
@@ -201,6 +205,36 @@ impl ApiError {
         self
     }
 
+    /// Returns a text for the log: the code, and for a server error also the message and the sources.
+    /// Other messages may quote secrets from the request, as may those about unsupported features.
+    pub fn log_text(&self) -> String {
+        let status = self.status();
+        if !status.is_server_error() || status == StatusCode::NOT_IMPLEMENTED {
+            return self.code.name.to_owned();
+        }
+        let mut texts = vec![self.to_string()];
+        let mut next = Error::source(self);
+        while let Some(source) = next {
+            if let Some(inner) = source.downcast_ref::<Self>() {
+                texts.push(inner.log_text());
+                break;
+            }
+            texts.push(source.to_string());
+            next = source.source();
+        }
+        texts.join(": ")
+    }
+
+    /// Adds the [`FailureCause`] to this error's response, if that is a server error.
+    pub(crate) fn attach_cause<B>(&self, mut response: Response<B>) -> Response<B> {
+        if response.status().is_server_error() || self.status().is_server_error() {
+            response
+                .extensions_mut()
+                .insert(FailureCause(self.log_text()));
+        }
+        response
+    }
+
     pub fn code(&self) -> ErrorCode {
         self.code
     }
@@ -259,5 +293,21 @@ mod tests {
         assert_eq!(codes::ACCESS_DENIED.in_query().1, 403);
         let own = ErrorCode::new("NoSuchEntity", 404);
         assert_eq!(own.in_json(), own.in_query());
+    }
+
+    #[test]
+    fn only_server_errors_have_their_message_and_sources_in_the_log() {
+        let failed =
+            ApiError::internal_failure("No write.").with_source(std::io::Error::other("disk"));
+        let response = failed.attach_cause(Response::new(()));
+        let cause = response.extensions().get::<FailureCause>().unwrap();
+        assert!(cause.0.ends_with(": No write.: disk"), "{cause:?}");
+        for error in [
+            ApiError::validation("secret"),
+            ApiError::not_implemented("secret"),
+            ApiError::internal_failure("No write.").with_source(ApiError::validation("secret")),
+        ] {
+            assert!(!error.log_text().contains("secret"), "{error}");
+        }
     }
 }

@@ -40,5 +40,5 @@ pub mod wire;
 pub mod xml;
 
 pub use enumeration::in_hash_set_order;
-pub use error::{ApiError, ErrorCode};
+pub use error::{ApiError, ErrorCode, FailureCause};
 pub use types::{Blob, Timestamp};

@@ -136,7 +136,7 @@ impl UnmodeledService {
         if content_type == RPC_CBOR {
             headers.insert(PROTOCOL, HeaderValue::from_static(CBOR));
         }
-        response
+        error.attach_cause(response)
     }
 }
 

@@ -242,12 +242,13 @@ impl Model {
 
     /// Encodes an error response.
     pub fn error_response(&self, error: &ApiError, request_id: &str) -> Response<Bytes> {
-        match self.protocol {
+        let response = match self.protocol {
             Protocol::Cbor { .. } => rpc_cbor::encode_error(self, error, request_id),
             Protocol::Json { .. } => json::encode_error(self, error, request_id),
             Protocol::Query { .. } => query::encode_error(self, error, request_id),
             Protocol::Ec2 { .. } => query::ec2::encode_error(error, request_id),
             Protocol::RestJson => rest_json::encode_error(error, request_id),
-        }
+        };
+        error.attach_cause(response)
     }
 }

@@ -9,6 +9,7 @@
 //! function goes to the function's own log, not to this one.
 
 mod context;
+mod limiter;
 
 use std::fs::File;
 use std::io::{IsTerminal, Write};
@@ -31,6 +32,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry};
 
 pub use self::context::{set_parent, traceparent};
+pub use self::limiter::admit_log_line;
 use crate::config::DocumentedOptions;
 use crate::stderr::LogLineQueue;
 

@@ -1,6 +1,7 @@
 //! The service `hearth.v1.Cluster`.
 
 use hearth_aws_protocol::ApiError;
+use hearth_aws_protocol::protocol::rest_json::encode_error;
 use hearth_core::control::{ControlReply, ControlRequest, NodeSummary};
 use hearth_lambda::errors::too_busy;
 use hearth_proto::status::to_status;
@@ -43,7 +44,13 @@ impl Service for ClusterService {
             .controllers
             .execute(&ControlRequest::ClusterStatus)
             .await;
-        tracked.line.status = if reply.is_ok() { 200 } else { 503 };
+        match &reply {
+            Ok(_) => tracked.line.status = 200,
+            Err(error) => {
+                let error = ApiError::service_unavailable(error.message.as_str());
+                tracked.set_response(&encode_error(&error, ""));
+            }
+        }
         match reply.map_err(|error| to_status(&error))? {
             ControlReply::Cluster(cluster) => Ok(Response::new(pb::StatusResponse {
                 cluster_id: cluster.cluster_id,

@@ -13,13 +13,12 @@ use http::header::{AUTHORIZATION, CONNECTION, EXPECT, HeaderValue};
 use http::request::Parts;
 use http::{HeaderMap, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
-use tracing::error;
 
 use super::audit::AuditRecord;
 use super::body::{self, BodyLimits};
 use super::handler::{Client, HandledResponse, ResponseBody, full};
 use super::url::without_forbidden_body;
-use super::{hosts, invoke, origin, sockets, url};
+use super::{failures, hosts, invoke, origin, sockets, url};
 use crate::app::App;
 use crate::platform;
 
@@ -75,7 +74,11 @@ async fn streamed(app: &Arc<App>, cx: &Context, response: Response<Bytes>) -> Ha
     }
     let call = app.streamed_call(&cx, streamed).await;
     let written = match call {
-        Ok(call) => url::streamed(app, call).await.ok().flatten(),
+        Ok(call) => url::streamed(app, call).await.unwrap_or_else(|error| {
+            failures::note(|| error.log_text());
+            None
+        }),
+        // The platform has noted the cause.
         Err(_) => None,
     };
     let Some(mut response) = written else {
@@ -112,6 +115,7 @@ pub(super) async fn handle(
     };
     (audit.service, audit.operation) = (service.model.name, Some(frontend.name));
     if let Err(error) = client.admit(app, &owner) {
+        failures::note(|| error.log_text());
         return reject(error.status(), "Service Unavailable", true);
     }
     let expects_continue = parts.headers.contains_key(EXPECT);
@@ -155,7 +159,7 @@ pub(super) async fn handle(
             handled
         }
         Err(_) => {
-            error!(service = service.model.name, "a frontend panicked");
+            failures::note(|| "the frontend panicked".to_owned());
             reject(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "Internal server error",

@@ -17,6 +17,7 @@ use tracing::{Instrument as _, debug_span};
 
 use super::audit::AuditLine;
 use super::connections::ConnectionSlot;
+use super::failures::{self, FailedRequest};
 use super::handler::Client;
 use super::tracking::TrackedRequest;
 use super::{services, trace};
@@ -45,7 +46,14 @@ impl InProcessClient {
         let app = &self.app;
         let Some(slot) = app.admission.unassigned_requests().take(1) else {
             app.admission.metrics.shed.inc();
-            return Err(Arc::new(too_busy()));
+            let error = too_busy();
+            let shed = FailedRequest {
+                request_id,
+                service: service.model.name,
+                operation: "unknown",
+            };
+            failures::log(shed, &service.model.error_response(&error, request_id));
+            return Err(Arc::new(error));
         };
         trace::ensure_trace_id(request.headers_mut(), &app.node_env);
         let span = debug_span!("request", request_id, operation = Empty);
@@ -65,7 +73,7 @@ impl InProcessClient {
         let audit = &mut tracked.line.record;
         let handled = services::handle(app, service, name, client, request, request_id, audit);
         let mut response = handled.instrument(span).await.response;
-        tracked.line.status = response.status().as_u16();
+        tracked.set_response(&response);
         match response.extensions_mut().remove() {
             Some(error) => Err(error),
             None => Ok(response.map(tonic::body::Body::new)),

@@ -16,6 +16,7 @@
 //! - `outgoing_body` is a response being sent.
 //! - `exchanges` has the state of a connection. `connections` chooses those to close at the limit.
 //! - `tracking` records a request in the metrics and in the audit log (`audit`).
+//! - `failures` logs the causes of server errors.
 
 pub(crate) mod audit;
 pub(crate) mod authorization_cache;
@@ -26,6 +27,7 @@ pub(crate) mod console;
 mod cors;
 pub(crate) mod discovery;
 mod exchanges;
+pub(crate) mod failures;
 mod frontends;
 mod function_calls;
 mod grpc;

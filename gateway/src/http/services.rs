@@ -159,8 +159,8 @@ fn request_info(request_id: &str, parts: &Parts) -> RequestInfo {
     }
 }
 
-/// Logs an error and returns its response. Only Lambda's messages are logged, because those of other
-/// services may quote secrets under any error code.
+/// Returns an error's response. `failures` logs server errors. The debug log has only Lambda's
+/// messages, because those of other services may quote secrets under any code of a client error.
 fn reject(
     model: &Model,
     parts: &Parts,

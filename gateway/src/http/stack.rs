@@ -28,6 +28,7 @@ use super::audit::{AuditLine, AuditRecord, is_unaudited};
 use super::connections::ConnectionSlot;
 use super::console::{self, sign_in};
 use super::exchanges::Exchange;
+use super::failures::{self, FailedRequest, with_cause};
 use super::handler::{Client, HandledResponse, full};
 use super::outgoing_body::OutgoingBody;
 use super::router::{self, Destination};
@@ -207,6 +208,12 @@ async fn admit(
     }
     metrics.shed.inc();
     let rejection = encode_error(&too_busy(), &id);
+    let shed = FailedRequest {
+        request_id: &id,
+        service: "unknown",
+        operation: "unknown",
+    };
+    failures::log(shed, &rejection);
     rejection.map(|body| OutgoingBody::new(full(body), exchange, None, &memory))
 }
 
@@ -277,12 +284,12 @@ async fn dispatch(request: Box<RoutedRequest>) -> Result<HandledResponse, Infall
         match destination {
             Destination::FunctionUrl(target) => {
                 let request = Request::from_parts(parts, body);
-                Box::pin(url::handle(app, target, client, request, id, audit)).await
+                with_cause(url::handle(app, target, client, request, id, audit)).await
             }
             Destination::Frontend(service, owner) => {
                 let request = Request::from_parts(parts, body);
                 let serve = frontends::handle(app, &service, owner, client, request, id, audit);
-                Box::pin(serve).await
+                with_cause(serve).await
             }
             Destination::CodeDownload => {
                 audit.service = "code";
@@ -329,7 +336,7 @@ async fn dispatch(request: Box<RoutedRequest>) -> Result<HandledResponse, Infall
     }
     .instrument(span)
     .await;
-    tracked.line.status = handled.response.status().as_u16();
+    tracked.set_response(&handled.response);
     Ok(handled)
 }
 

@@ -4,7 +4,10 @@
 
 use std::time::Duration;
 
+use http::Response;
+
 use super::audit::AuditLine;
+use super::failures::{self, FailedRequest};
 use super::metrics::RequestLabels;
 use crate::app::App;
 
@@ -23,6 +26,17 @@ impl<'a> TrackedRequest<'a> {
             app,
             started_us: app.node_env.clock.monotonic_us(),
         }
+    }
+
+    /// Records the response's status, and logs the cause of a server error.
+    pub(crate) fn set_response<B>(&mut self, response: &Response<B>) {
+        self.line.status = response.status().as_u16();
+        let request = FailedRequest {
+            request_id: &self.line.request_id,
+            service: self.line.record.service,
+            operation: self.line.record.operation.unwrap_or("unknown"),
+        };
+        failures::log(request, response);
     }
 }
 

@@ -44,7 +44,7 @@ use hyper::body::{Body, Frame, Incoming};
 use super::audit::AuditRecord;
 use super::body::{self, BodyLimits};
 use super::handler::{Client, HandledResponse, Rejection, ResponseBody, full};
-use super::{frontends, invoke, trace};
+use super::{failures, frontends, invoke, trace};
 use crate::app::App;
 use crate::auth::UnverifiedCaller;
 use crate::platform::InvocationCaller;
@@ -295,11 +295,15 @@ fn unsigned(error: ApiError) -> ApiError {
 async fn buffered(app: &App, ready: InvokeCall) -> Result<Response<ResponseBody>, ApiError> {
     let outcome = run(&app.lambda, ready).await?;
     if !outcome.function_error.is_empty() {
+        failures::note(|| "the function returned an error".to_owned());
         return Ok(failure_response());
     }
     Ok(match ProxyResponse::from_payload(outcome.payload) {
         Ok(ProxyResponse { head, body }) => respond(head, full(body)),
-        Err(MalformedResponse) => failure_response(),
+        Err(MalformedResponse) => {
+            failures::note(|| "the function's response is malformed".to_owned());
+            failure_response()
+        }
     })
 }
 

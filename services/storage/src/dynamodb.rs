@@ -19,6 +19,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use dynoxide::streams::{LOCAL_ACCOUNT, LOCAL_REGION};
 use dynoxide::{Database, DynoxideError};
 use hearth_node::clock::SharedClock;
+use hearth_node::telemetry::admit_log_line;
 use hearth_node::{NodeEnv, blocking};
 use http::StatusCode;
 use rusqlite::Connection;
@@ -253,8 +254,10 @@ impl Backend for Tables {
                 rewrite_arns(&text, &self.theirs, &self.ours),
             ),
             Some(Err(error)) => {
-                if error.status_code() >= 500 {
-                    error!(%error, operation, "a request to DynamoDB failed");
+                if error.status_code() >= 500
+                    && let Some(suppressed) = admit_log_line(("dynamodb", operation))
+                {
+                    error!(%error, operation, suppressed, "a request to DynamoDB failed");
                 }
                 let (status, mut text) = error_response(&error);
                 // For a missing table, this operation returns `TableNotFoundException` instead of

@@ -15,6 +15,7 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use hearth_node::clock::SharedClock;
+use hearth_node::telemetry::admit_log_line;
 use hearth_node::{NodeEnv, blocking};
 use http::StatusCode;
 use rusqlite::{Connection, OptionalExtension as _, Transaction, TransactionBehavior, params};
@@ -418,7 +419,9 @@ impl Backend for Streams {
                 error_response(StatusCode::BAD_REQUEST, kind, &text)
             }
             Err(KinesisError::Database(error)) => {
-                error!(error, operation, "a request to Kinesis failed");
+                if let Some(suppressed) = admit_log_line(("kinesis", operation)) {
+                    error!(error, operation, suppressed, "a request to Kinesis failed");
+                }
                 Self::problem(RequestFailure::Internal, error)
             }
         }

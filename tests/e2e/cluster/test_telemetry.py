@@ -14,6 +14,7 @@ import pytest
 
 from support import traces
 from support.harness import RUNTIMES, Cluster, active, create, invoke, until
+from support.urls import ask
 
 GATEWAY_PHASES = {"request", "auth", "route", "queue", "send", "function"}
 WORKER_PHASES = {"sandbox_start", "init", "invoke"}
@@ -218,6 +219,38 @@ def test_an_invocation_is_one_trace_through_gateway_and_worker(tmp_path):
     finally:
         cluster.stop()
         collector.server.stop(None)
+
+
+def test_server_errors_are_logged_with_their_cause_at_a_limited_rate(cluster, client, name):
+    arn = create(client, name, {"app.py": "def handler(event, context):\n    raise Exception(event)\n"})["FunctionArn"]
+    url = client.create_function_url_config(FunctionName=name, AuthType="NONE")["FunctionUrl"]
+    api = cluster.client(service="apigatewayv2").create_api(Name=name, ProtocolType="HTTP", Target=arn)["ApiId"]
+    host = {"host": f"{api}.execute-api.{cluster.info['region']}.amazonaws.com"}
+
+    def failures(*texts):
+        lines = [line for line in cluster.output().splitlines() if "a request failed" in line]
+        return [line for line in lines if all(text in line for text in texts)]
+
+    # The API may not invoke the function. Its client is not told why.
+    def api_is_logged():
+        return ask(cluster.info["endpoint"], "/", headers=host).status == 500 and failures("HttpApi", "AccessDenied")
+
+    until(api_is_logged, "the line of the API", every=0.2)
+    grant = {"FunctionName": name, "Principal": "*"}
+    client.add_permission(**grant, StatementId="url", Action="lambda:InvokeFunctionUrl", FunctionUrlAuthType="NONE")
+    client.add_permission(**grant, StatementId="api", Action="lambda:InvokeFunction")
+    ids = []
+
+    def url_is_logged():
+        response = ask(url, "?private-text")
+        assert response.status == 502
+        ids.append(response.headers["x-amzn-requestid"])
+        return [line for one in ids for line in failures(one, "the function returned an error")]
+
+    until(url_is_logged, "the line of the URL", every=0.2)
+    flood = [ask(url).headers["x-amzn-requestid"] for _ in range(60)]
+    lines = "".join(failures())
+    assert sum(one in lines for one in flood) < len(flood) and "private-text" not in lines
 
 
 def test_a_runtime_installed_later_is_noticed(tmp_path):

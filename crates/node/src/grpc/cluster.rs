@@ -8,24 +8,20 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
-use futures::future::{Either, Ready, ready};
+use futures::future::{BoxFuture, Either, Ready, ready};
 use tonic::body::Body;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 use tower::{Layer, Service};
-use tracing::instrument::Instrumented;
-use tracing::{Instrument as _, Span, debug_span, warn};
+use tracing::warn;
 
+use super::observe::{add_trace_context, observe};
 use crate::net::Peer;
-use crate::telemetry;
 use crate::tls::access;
 
 /// The metadata key of the caller's cluster id.
 pub const CLUSTER_ID_HEADER: &str = "hearth-cluster-id";
-
-/// The metadata key of the caller's trace context, as W3C defines it.
-const TRACEPARENT_HEADER: &str = "traceparent";
 
 /// The cluster that this node belongs to. It is unknown until the node has founded or joined a
 /// cluster. Clones share it.
@@ -94,17 +90,6 @@ impl ClusterIdentity {
     }
 }
 
-/// Returns the span of a call that is part of a trace.
-fn span(request: &http::Request<Body>) -> Span {
-    let parent = request.headers().get(TRACEPARENT_HEADER);
-    let Some(parent) = parent.and_then(|parent| parent.to_str().ok()) else {
-        return Span::none();
-    };
-    let span = debug_span!("rpc", method = request.uri().path());
-    telemetry::set_parent(&span, parent);
-    span
-}
-
 /// An interceptor that adds the cluster id to each call of a client, and the trace context if there
 /// is one.
 #[derive(Debug, Clone)]
@@ -124,10 +109,7 @@ impl Interceptor for ClusterIdInterceptor {
         if let Some(id) = self.identity.id.get() {
             request.metadata_mut().insert(CLUSTER_ID_HEADER, id.clone());
         }
-        let parent = telemetry::traceparent(&Span::current());
-        if let Some(parent) = parent.and_then(|parent| MetadataValue::try_from(parent).ok()) {
-            request.metadata_mut().insert(TRACEPARENT_HEADER, parent);
-        }
+        add_trace_context(&mut request);
         Ok(request)
     }
 }
@@ -175,10 +157,15 @@ impl<S> fmt::Debug for ClusterIdCheckService<S> {
 impl<S> Service<http::Request<Body>> for ClusterIdCheckService<S>
 where
     S: Service<http::Request<Body>, Response = http::Response<Body>>,
+    S::Future: Send + 'static,
+    S::Error: 'static,
 {
     type Response = http::Response<Body>;
     type Error = S::Error;
-    type Future = Either<Instrumented<S::Future>, Ready<Result<Self::Response, S::Error>>>;
+    type Future = Either<
+        BoxFuture<'static, Result<Self::Response, S::Error>>,
+        Ready<Result<Self::Response, S::Error>>,
+    >;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.inner.poll_ready(cx)
@@ -188,9 +175,7 @@ where
         if let Err(status) = self.check(&request) {
             return Either::Right(ready(Ok(status.into_http())));
         }
-        let span = span(&request);
-        let call = span.in_scope(|| self.inner.call(request));
-        Either::Left(call.instrument(span))
+        Either::Left(observe(request, |request| self.inner.call(request)))
     }
 }
 

@@ -9,6 +9,7 @@ mod batching;
 mod channel;
 mod claim;
 mod cluster;
+mod observe;
 mod pings;
 mod retry;
 mod server;
@@ -23,6 +24,7 @@ pub use cluster::{
     CLUSTER_ID_HEADER, ClusterIdCheckLayer, ClusterIdCheckService, ClusterIdError,
     ClusterIdInterceptor, ClusterIdentity,
 };
+pub use observe::add_trace_context;
 pub use retry::retry;
 pub use server::{Membership, Server, ServerOptions};
 use tonic::Status;

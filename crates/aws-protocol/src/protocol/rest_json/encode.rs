@@ -135,5 +135,5 @@ pub fn encode_error(error: &ApiError, request_id: &str) -> Response<Bytes> {
     if let Some(seconds) = error.retry_after_seconds() {
         headers.insert(RETRY_AFTER, seconds.into());
     }
-    response
+    error.attach_cause(response)
 }
