@@ -8,6 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use hearth_node::clock::SharedClock;
 use hearth_node::random::SharedRandom;
 use tokio_util::sync::CancellationToken;
+use tracing::{Instrument as _, debug_span};
 
 use crate::api::backup::RunningBackup;
 use crate::blobs::{BlobError, BlobStore, Digest, OWNER, ObjectBlobs, gc};
@@ -49,7 +50,7 @@ impl BlobCollector {
             }
             let collected = tokio::select! {
                 () = stop.cancelled() => return,
-                collected = self.collect() => collected,
+                collected = self.collect().instrument(debug_span!("blob_gc")) => collected,
             };
             match collected {
                 Ok(Some(deleted)) => {

@@ -29,6 +29,7 @@ use hearth_records::Trigger;
 use hearth_routing::InvokeCall;
 use http::request::Parts as Head;
 use serde_json::{Map, Value};
+use tracing::{Instrument as _, debug_span};
 
 use crate::app::App;
 use crate::endpoint::PublicEndpoint;
@@ -370,7 +371,17 @@ impl Platform for App {
             call.set_input(operation, &members);
         }
         let response = match service.authorize(cx, operation, &members).await {
-            Ok(()) => service.call(cx, operation.name, members).await,
+            Ok(()) => {
+                let span = debug_span!(
+                    "call",
+                    service = service.model.name,
+                    operation = operation.name
+                );
+                service
+                    .call(cx, operation.name, members)
+                    .instrument(span)
+                    .await
+            }
             Err(error) => Err(error),
         };
         if let Some(mut call) = audited {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use hearth_node::metrics::Metrics;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
-use tracing::{info, warn};
+use tracing::{Instrument as _, debug_span, info, warn};
 
 use super::bucket::{BackupBucket, StoredBackup, expired};
 use super::{error_chain, verify};
@@ -91,7 +91,7 @@ impl BackupSchedule {
         if !self.service.consensus.leadership().is_leader || now_s - newest_s < every_s {
             return Ok(());
         }
-        let taken = self.take(now_s).await;
+        let taken = self.take(now_s).instrument(debug_span!("backup")).await;
         let (backups, _) = self.list().await?;
         for backup in expired(&backups, self.keep) {
             self.bucket.delete(backup).await?;

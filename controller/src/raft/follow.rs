@@ -13,6 +13,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, ForwardToLeader, LinearizableReadError, RaftError};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use tracing::{Instrument as _, debug_span};
 
 use super::codec;
 use super::consensus::{CommittedCommand, ConsensusInner};
@@ -111,7 +112,10 @@ impl<M: Machine> ConsensusInner<M> {
         // Set while the command is in flight. If the deadline passes during that time, the
         // command's outcome is unknown.
         let sent = AtomicBool::new(false);
-        let tries = self.propose_somewhere(command, repeatable, &sent);
+        let span = debug_span!("raft_propose", bytes = command.len());
+        let tries = self
+            .propose_somewhere(command, repeatable, &sent)
+            .instrument(span);
         match tokio::time::timeout(self.limits.request_timeout, tries).await {
             Ok(Ok(proposed)) => Ok(proposed),
             Ok(Err(RequestFailure::TooLarge(bytes))) => Err(self.too_large(bytes)),
@@ -130,7 +134,9 @@ impl<M: Machine> ConsensusInner<M> {
 
     /// Waits until this node has applied everything that was committed when the call started.
     pub(super) async fn read_index(&self) -> Result<u64, ReadError> {
-        let tries = self.read_index_somewhere();
+        let tries = self
+            .read_index_somewhere()
+            .instrument(debug_span!("raft_read_index"));
         let no_leader = || ReadError::NoLeader {
             leader: self.signals.leadership.borrow().leader.clone(),
         };
@@ -288,7 +294,9 @@ impl<M: Machine> ConsensusInner<M> {
         if self.has_lost_quorum() {
             return Err(RequestFailure::NotLeader(None));
         }
-        match self.raft.client_write(Command(command)).await {
+        // The write completes when a majority has stored the command and this node has applied it.
+        let write = self.raft.client_write(Command(command));
+        match write.instrument(debug_span!("raft_commit")).await {
             Ok(written) => Ok(CommittedCommand {
                 index: written.log_id.index,
                 reply: written.data,

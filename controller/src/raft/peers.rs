@@ -284,6 +284,7 @@ pub(super) fn rejection(code: ErrorCode, message: impl Into<String>) -> Status {
 pub(super) fn request<T>(message: T, timeout: Duration) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(timeout);
+    hearth_node::grpc::add_trace_context(&mut request);
     request
 }
 

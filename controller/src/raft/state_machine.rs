@@ -9,6 +9,7 @@ use futures::{Stream, StreamExt};
 use hearth_node::blocking;
 use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use tracing::{Instrument as _, debug_span};
 
 use super::machine::{Machine, MachineCell, RestoreError, StateInstaller, WriteSnapshot};
 use super::snapshot::SnapshotStore;
@@ -142,7 +143,9 @@ impl<M: Machine> RaftStateMachine<TypeConfig> for StateMachine<M> {
             drop(state);
             snapshots.save(&meta, &body)
         };
-        blocking::run(save).await?
+        blocking::run(save)
+            .instrument(debug_span!("snapshot_install"))
+            .await?
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
@@ -171,6 +174,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             let body = Bytes::from(write());
             snapshots.save(&meta, &body).map(|()| body)
         })
+        .instrument(debug_span!("snapshot_build"))
         .await??;
         Ok(Snapshot {
             meta: self.meta.clone(),

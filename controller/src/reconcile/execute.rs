@@ -31,6 +31,7 @@ fn pending_versions(function: &Function) -> impl Iterator<Item = PendingVersion>
 impl LeaderTerm {
     /// Compares the desired state with the workers' reports, and acts. Returns whether work is left.
     pub(crate) fn reconcile(&mut self) -> bool {
+        let _span = tracing::debug_span!("reconcile").entered();
         let now = self.now();
         let preparations = &self.preparations;
         let unsettled: Vec<PendingVersion> = self.deps.consensus.read(|m| {

@@ -12,7 +12,7 @@ use hearth_core::store::KeyPrefix;
 use hearth_logstore::segment::{IndexEntry, Segment, SegmentKind, SegmentRecord, USAGE_STEPS};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
-use tracing::warn;
+use tracing::{Instrument as _, debug_span, warn};
 
 use super::plan::{self, Cutoff, DAY_MS};
 use super::{SMALL, SegmentChange, SegmentStore, document_kind, locked};
@@ -161,7 +161,10 @@ impl Compactor {
                 small.retain(|info| !self.unreadable.contains(&info.digest));
                 if let Some(merge) = plan::next_merge(small) {
                     let retention = self.retention(&account, kind);
-                    self.rewrite(&account, &retention, &merge).await?;
+                    let span = debug_span!("compaction", %account, segments = merge.len());
+                    self.rewrite(&account, &retention, &merge)
+                        .instrument(span)
+                        .await?;
                     has_merged = true;
                 }
             }

@@ -205,7 +205,7 @@ impl ApiError {
         self
     }
 
-    /// Returns a text for the log: the code, and for a server error also the message and the sources.
+    /// Returns a text for the log: the code, and for a server error also its message and sources.
     /// Other messages may quote secrets from the request, as may those about unsupported features.
     pub fn log_text(&self) -> String {
         let status = self.status();

@@ -154,7 +154,7 @@ impl Metrics {
         });
     }
 
-    /// Records the concurrency of an account. `allocated` is its reserved and provisioned concurrency.
+    /// Records an account's concurrency. `allocated` is its reserved and provisioned concurrency.
     pub(crate) fn record_concurrency(
         &self,
         account: &AccountId,

@@ -6,13 +6,15 @@ use hearth_core::control::{ControlReply, ControlRequest, NodeSummary};
 use hearth_lambda::errors::too_busy;
 use hearth_proto::status::to_status;
 use hearth_proto::v1 as pb;
+use http::HeaderMap;
 use pb::cluster_server::Cluster as Service;
 use tonic::{Request, Response, Status};
+use tracing::Instrument as _;
 
 use super::Call;
 use super::status::status;
 use crate::http::audit::AuditLine;
-use crate::http::tracking::TrackedRequest;
+use crate::http::tracking::{TrackedRequest, request_span};
 
 /// The implementation of the gRPC service `hearth.v1.Cluster`.
 #[derive(Debug)]
@@ -29,8 +31,9 @@ impl Service for ClusterService {
         let slot = app.admission.requests.take(1);
         let _slot = slot.ok_or_else(|| status(&too_busy()))?;
         let source = caller.source.map(|source| source.ip);
-        let mut tracked =
-            TrackedRequest::begin(app, AuditLine::new(app.node_env.random.uuid(), source));
+        let line = AuditLine::new(app.node_env.random.uuid(), source);
+        let span = request_span(&line.request_id, &HeaderMap::new(), false);
+        let mut tracked = TrackedRequest::begin(app, line, span.clone());
         tracked.line.record.service = "cluster";
         tracked.line.record.operation = Some("Status");
         tracked.line.record.set_caller(&caller);
@@ -43,6 +46,7 @@ impl Service for ClusterService {
         let reply = app
             .controllers
             .execute(&ControlRequest::ClusterStatus)
+            .instrument(span)
             .await;
         match &reply {
             Ok(_) => tracked.line.status = 200,

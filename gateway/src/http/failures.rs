@@ -1,4 +1,4 @@
-//! The log line of a response with a 5xx status. Every destination's response passes through [`log`].
+//! The log line of a response with a 5xx status. Every response passes through [`log`].
 
 use std::cell::Cell;
 

@@ -13,7 +13,7 @@ use hearth_routing::{Budget, BudgetShare};
 use http::Response;
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
-use tracing::debug;
+use tracing::{Span, debug};
 
 use super::body;
 use super::connections::ConnectionSlot;
@@ -39,6 +39,7 @@ impl Client<'_> {
     /// Counts the request and its memory for an account, or rejects it if the account has used up
     /// its share.
     pub(super) fn admit(self, app: &App, account: &AccountId) -> Result<(), ApiError> {
+        Span::current().record("account", account.as_str());
         self.connection.assign(account);
         self.memory.assign(account);
         if self.slot.assign(account) {

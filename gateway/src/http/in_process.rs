@@ -12,14 +12,13 @@ use hearth_routing::Budget;
 use http::request::Parts;
 use http::{Request, Response};
 use http_body_util::Full;
-use tracing::field::Empty;
-use tracing::{Instrument as _, debug_span};
+use tracing::Instrument as _;
 
 use super::audit::AuditLine;
 use super::connections::ConnectionSlot;
 use super::failures::{self, FailedRequest};
 use super::handler::Client;
-use super::tracking::TrackedRequest;
+use super::tracking::{TrackedRequest, request_span};
 use super::{services, trace};
 use crate::app::App;
 use crate::platform;
@@ -56,11 +55,7 @@ impl InProcessClient {
             return Err(Arc::new(error));
         };
         trace::ensure_trace_id(request.headers_mut(), &app.node_env);
-        let span = debug_span!("request", request_id, operation = Empty);
-        let parent = request.headers().get(trace::TRACEPARENT);
-        if let Some(parent) = parent.and_then(|value| value.to_str().ok()) {
-            hearth_node::telemetry::set_parent(&span, parent);
-        }
+        let span = request_span(request_id, request.headers(), false);
         let client = Client {
             source: self.source,
             memory: &self.memory,
@@ -68,7 +63,7 @@ impl InProcessClient {
             connection: &self.connection,
         };
         let line = AuditLine::new(request_id.to_owned(), Some(self.source.ip));
-        let mut tracked = TrackedRequest::begin(app, line);
+        let mut tracked = TrackedRequest::begin(app, line, span.clone());
         let (name, request) = (ServiceNameSource::Whole, request.map(Full::new));
         let audit = &mut tracked.line.record;
         let handled = services::handle(app, service, name, client, request, request_id, audit);

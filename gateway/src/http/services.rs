@@ -25,7 +25,7 @@ use http::{Method, Request, Response};
 use http_body_util::{Either, StreamBody};
 use hyper::body::Frame;
 use tokio::sync::oneshot;
-use tracing::{Span, debug, debug_span, error};
+use tracing::{Instrument as _, debug, debug_span, error};
 
 use super::audit::{AuditRecord, is_unaudited};
 use super::handler::{Client, HandledResponse, ResponseBody, full, log_rejection};
@@ -56,7 +56,6 @@ pub(super) async fn handle(
     let operation = name(route.as_ref());
     audit.service = service.model.name;
     audit.operation = operation.filter(|operation| !is_unaudited(operation));
-    Span::current().record("operation", operation);
     let limit = service.body_limit(operation);
     let mut must_close = false;
     let handled = async {
@@ -225,7 +224,7 @@ async fn respond(
     let (mut sender, reply) = oneshot::channel();
     let running = Arc::clone(service);
     let counted = body.clone();
-    app.tasks.spawn("request to a service", async move {
+    let handler = async move {
         let _counted = counted;
         let mut call = pin!(call_handler(&running, &cx, operation, members));
         tokio::select! {
@@ -240,7 +239,9 @@ async fn respond(
                 drop(call.await);
             }
         }
-    });
+    };
+    app.tasks
+        .spawn("request to a service", handler.in_current_span());
     let reply = reply.await.unwrap_or_else(|_| {
         let text = "The handler terminated without a response.";
         Err(ApiError::internal_failure(text))

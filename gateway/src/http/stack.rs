@@ -21,8 +21,7 @@ use ipnet::IpNet;
 use tonic::service::Routes;
 use tower::layer::{LayerFn, layer_fn};
 use tower::{Service, ServiceBuilder, ServiceExt as _};
-use tracing::field::Empty;
-use tracing::{Instrument as _, Span, debug_span, info_span};
+use tracing::{Instrument as _, Span};
 
 use super::audit::{AuditLine, AuditRecord, is_unaudited};
 use super::connections::ConnectionSlot;
@@ -32,7 +31,7 @@ use super::failures::{self, FailedRequest, with_cause};
 use super::handler::{Client, HandledResponse, full};
 use super::outgoing_body::OutgoingBody;
 use super::router::{self, Destination};
-use super::tracking::TrackedRequest;
+use super::tracking::{self, TrackedRequest};
 use super::{
     body, code, cors, frontends, grpc, hosts, otlp, proxy, s3_events, services, trace, url,
 };
@@ -270,14 +269,14 @@ async fn dispatch(request: Box<RoutedRequest>) -> Result<HandledResponse, Infall
         memory,
         slot,
     } = *request;
-    let app = &connection.app;
+    let (app, line) = (&connection.app, AuditLine::new(id, Some(source.ip)));
     let client = Client {
         source,
         memory: &memory,
         slot: &slot,
         connection: &connection.slot,
     };
-    let mut tracked = TrackedRequest::begin(app, AuditLine::new(id, Some(source.ip)));
+    let mut tracked = TrackedRequest::begin(app, line, span.clone());
     let (id, audit) = (tracked.line.request_id.as_str(), &mut tracked.line.record);
     // The audit line is written outside the span, whose fields it would repeat.
     let handled = async {
@@ -351,17 +350,7 @@ fn request_span(request: &RoutedRequest) -> Span {
             .is_some_and(|frontend| is_unaudited(frontend.name)),
         _ => is_invocation(&request.parts.uri),
     };
-    let request_id = request.id.as_str();
-    let span = if is_invocation {
-        debug_span!("request", request_id, operation = Empty)
-    } else {
-        info_span!("request", request_id, operation = Empty)
-    };
-    let parent = request.parts.headers.get(trace::TRACEPARENT);
-    if let Some(parent) = parent.and_then(|value| value.to_str().ok()) {
-        hearth_node::telemetry::set_parent(&span, parent);
-    }
-    span
+    tracking::request_span(&request.id, &request.parts.headers, !is_invocation)
 }
 
 /// Whether a request to AWS's API is an invocation, by its path alone.

@@ -85,7 +85,6 @@ pub(super) async fn handle(
 ) -> HandledResponse {
     (audit.service, audit.operation) = ("lambda", Some(OPERATION));
     let (parts, mut body) = request.into_parts();
-    tracing::Span::current().record("operation", OPERATION);
     // Check that the catalog is complete before the lookup, not after it. Otherwise a URL that
     // arrives in between would be reported as nonexistent.
     let is_complete = app.functions.catalog.is_complete();

@@ -13,7 +13,8 @@ import urllib.request
 import pytest
 
 from support import traces
-from support.harness import RUNTIMES, Cluster, active, create, invoke, until
+from support.harness import ROLE, RUNTIMES, Cluster, active, create, invoke, until, zipped
+from support.metrics import metric
 from support.urls import ask
 
 GATEWAY_PHASES = {"request", "auth", "route", "queue", "send", "function"}
@@ -216,6 +217,58 @@ def test_an_invocation_is_one_trace_through_gateway_and_worker(tmp_path):
 
         until(controllers, "what the controller did is in the traces too")
         assert not [span for service, span in collector.spans if span.name.startswith("h2")]
+    finally:
+        cluster.stop()
+        collector.server.stop(None)
+
+
+def test_a_control_call_is_one_trace_through_gateway_controller_and_raft(tmp_path, monkeypatch):
+    monkeypatch.setenv("OTEL_BSP_SCHEDULE_DELAY", "100")
+    collector = Collector()
+    cluster = Cluster(tmp_path, 3, 1, 1, ["--otlp-endpoint", collector.endpoint])
+    cluster.start()
+
+    def ancestors(response, service, operation):
+        """The names of the spans from a call's commit on the leader up to its request."""
+        metadata = response["ResponseMetadata"]
+
+        def complete():
+            found = collector.phases(metadata["RequestId"], ("hearth-controller", {"raft_commit"}))
+            by_id = {span.span_id: span for _, span in found}
+            chain = [next(span for _, span in found if span.name == "raft_commit")]
+            while chain[-1].parent_span_id in by_id:
+                chain.append(by_id[chain[-1].parent_span_id])
+            return chain[-1].name == "request" and chain
+
+        chain = until(complete, f"the trace of {operation}")
+        fields = {a.key: a.value.string_value or str(a.value.int_value) for a in chain[-1].attributes}
+        assert (fields["service"], fields["operation"], fields["account"]) == (service, operation, ROLE.split(":")[4])
+        assert fields["status"] == str(metadata["HTTPStatusCode"])
+        return [span.name for span in chain]
+
+    try:
+        direct = ["raft_commit", "raft_propose", "rpc", "request"]
+        forwarded = ["raft_commit", "rpc", "raft_propose", "rpc", "request"]
+        function = cluster.client(retries=5).create_function(
+            FunctionName="f",
+            Runtime="python3.11",
+            Handler="app.handler",
+            Role=ROLE,
+            Code={"ZipFile": zipped({"app.py": ""})},
+            Environment={"Variables": {"TOKEN": "private-text"}},
+        )
+        assert ancestors(function, "lambda", "CreateFunction") in (direct, forwarded)
+        for attempt in range(20):
+            queue = cluster.client(service="sqs", retries=5).create_queue(QueueName=f"q{attempt}")
+            if (names := ancestors(queue, "sqs", "CreateQueue")) != direct:
+                break
+            # The gateway called the leader. After an election it may call a follower.
+            leader = until(cluster.leader, "a leader")
+            others = [node for node in cluster.nodes("controller") if node["id"] != leader["id"]]
+            with stopped(leader):
+                until(lambda: any(metric(node, "hearth_raft_is_leader") for node in others), "another leader")
+        assert names == forwarded
+        assert not [span.name for _, span in collector.spans if b"private-text" in span.SerializeToString()]
     finally:
         cluster.stop()
         collector.server.stop(None)
