@@ -33,7 +33,7 @@ mod architecture {
             "core proto node link routing oci-registry aws-protocol aws-client kit records traces api",
         ),
         (
-            "crates/cli",
+            "cli",
             "core proto node aws-client aws-protocol storage controller worker gateway",
         ),
         ("crates/xtask", "aws-protocol"),
@@ -223,7 +223,7 @@ mod architecture {
             let dir = format!("crates/{}", entry.unwrap().file_name().display());
             for name in crates[&dir].split_whitespace() {
                 let is_library = name == "proto" || root().join("crates").join(name).exists();
-                assert!(is_library || dir == "crates/cli", "{dir} may use {name}");
+                assert!(is_library, "{dir} may use {name}");
             }
         }
     }

@@ -18,7 +18,7 @@ const PYTHON_MINORS: std::ops::RangeInclusive<u8> = 8..=15;
 pub enum LayerRecipe {
     /// Packages from PyPI, for the directory `python`.
     Python {
-        /// The name of the pinned requirements in `crates/cli/pins/python.toml`.
+        /// The name of the pinned requirements in `cli/pins/python.toml`.
         pins: String,
         /// The Python version that the packages must support, such as `3.12`.
         python: String,

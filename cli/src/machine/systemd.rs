@@ -19,11 +19,11 @@ use super::{LocalNode, RELEASE, host, probe};
 pub(super) const UNITS: [(&str, &str); 2] = [
     (
         "hearth@.service",
-        include_str!("../../../../deploy/systemd/hearth@.service"),
+        include_str!("../../../deploy/systemd/hearth@.service"),
     ),
     (
         "hearth@worker.service",
-        include_str!("../../../../deploy/systemd/hearth@worker.service"),
+        include_str!("../../../deploy/systemd/hearth@worker.service"),
     ),
 ];
 const PACKAGED_UNIT_DIR: &str = "/lib/systemd/system";
