@@ -2,11 +2,12 @@
 //! that read a change at about the same time share one document.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use hearth_core::function::Function;
 use hearth_proto::convert::encode_function;
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 use crate::api::environments::SecretCipher;
@@ -71,7 +72,7 @@ impl DocumentCache {
     /// Returns the document of a function in its current state. A cached document of the same state
     /// is reused.
     pub(crate) fn get_or_build(&self, function: &Function) -> Arc<FunctionDocument> {
-        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.0.lock();
         let known = cached.iter().rev().find(|(_, d)| d.function == *function);
         if let Some((_, document)) = known {
             return Arc::clone(document);
@@ -134,10 +135,10 @@ mod tests {
             function.changed = changed;
             documents.get_or_build(&function);
         }
-        assert_eq!(documents.0.lock().unwrap().len(), CACHED_MAX);
+        assert_eq!(documents.0.lock().len(), CACHED_MAX);
         let mut large = function.clone();
         large.latest.config.description = "x".repeat(CACHED_BYTES_MAX);
         documents.get_or_build(&large);
-        assert!(documents.0.lock().unwrap().is_empty());
+        assert!(documents.0.lock().is_empty());
     }
 }

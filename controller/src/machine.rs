@@ -3,7 +3,7 @@
 //! changes. The commands themselves are implemented in `state`.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_core::account::AccountRecord;
@@ -12,6 +12,7 @@ use hearth_core::iam::IamEntity;
 use hearth_core::ids::{AccountId, NodeId};
 use hearth_core::name::FunctionName;
 use hearth_core::store::{DocumentType as _, Key};
+use parking_lot::Mutex;
 use tokio::sync::{broadcast, watch};
 
 use crate::document::{DocumentCache, FunctionDocument};
@@ -136,7 +137,7 @@ impl ReplicatedState {
     /// Starts publishing changes to documents of these kinds. Call it within the same read of the
     /// state that subscribes to the feed.
     pub(crate) fn watch_kinds(&self, kinds: &BTreeSet<String>) {
-        let mut watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watched = self.watched.lock();
         watched.extend(kinds.iter().cloned());
     }
 
@@ -212,7 +213,7 @@ impl ReplicatedState {
         };
         // IAM changes are always published, even if no reader watches them, because functions'
         // credentials depend on their roles.
-        let watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
+        let watched = self.watched.lock();
         // The leader also needs the quotas in the records of accounts.
         [IamEntity::KIND, AccountRecord::KIND].contains(&key.kind.as_str())
             || watched.contains(&key.kind)
@@ -242,7 +243,7 @@ impl ReplicatedState {
     }
 
     fn keep(&self, changes: impl IntoIterator<Item = CatalogChange>) {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.pending.lock();
         pending.extend(changes);
     }
 }
@@ -323,7 +324,7 @@ impl Machine for ReplicatedState {
     }
 
     fn after_apply(&self) {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.pending.lock();
         for change in pending.drain(..) {
             // Ignore a send failure: it only means that no reader is subscribed.
             let _ = self.changes.send(change);

@@ -242,7 +242,7 @@ async fn fetch(local: &LocalBlobs, store: &dyn BlobStore, digest: Digest) -> Fet
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
 
     use super::*;
 
@@ -258,13 +258,13 @@ mod tests {
             .collect();
         let request = Mutex::new(BTreeMap::<String, usize>::new());
         let query_blob = |addr: &str, digest: Digest| -> BlobQuery {
-            *request.lock().unwrap().entry(addr.to_owned()).or_default() += 1;
+            *request.lock().entry(addr.to_owned()).or_default() += 1;
             let response = (addr != "lost").then_some(true);
             Box::pin(std::future::ready((digest, response)))
         };
         let found = at_majority(&digests, &addrs(&["lost", "a", "b", "c"]), &query_blob).await;
         assert_eq!(found, digests);
-        let request = request.lock().unwrap();
+        let request = request.lock();
         assert!(request["lost"] <= CONCURRENT_QUERIES_MAX, "{request:?}");
         assert_eq!(request["c"], digests.len(), "three of four are a majority");
     }
@@ -274,14 +274,14 @@ mod tests {
         let (safe, half) = (Digest::of(b"safe"), Digest::of(b"half"));
         let request = Mutex::new(Vec::new());
         let query_blob = |addr: &str, digest: Digest| -> BlobQuery {
-            request.lock().unwrap().push((addr.to_owned(), digest));
+            request.lock().push((addr.to_owned(), digest));
             let is_there = digest == safe || ["a", "b"].contains(&addr);
             Box::pin(std::future::ready((digest, Some(is_there))))
         };
         let digests = BTreeSet::from([safe, half]);
         let found = at_majority(&digests, &addrs(&["a", "b", "c", "d"]), &query_blob).await;
         assert_eq!(found, BTreeSet::from([safe]));
-        let request = request.lock().unwrap();
+        let request = request.lock();
         assert!(request.contains(&("d".to_owned(), half)));
         assert!(!request.contains(&("d".to_owned(), safe)), "three have it");
     }
@@ -353,11 +353,11 @@ mod tests {
         let digest = |n: u32| Digest::of(&n.to_le_bytes());
         let (newest, learner) = (Mutex::new(0_u32), addrs(&["learner"]));
         let referenced = || -> BTreeSet<Digest> {
-            let last = *newest.lock().unwrap();
+            let last = *newest.lock();
             (0..=last).map(digest).collect()
         };
         let mirrored = |_: &str, asked: Digest| -> BlobQuery {
-            let mut newest = newest.lock().unwrap();
+            let mut newest = newest.lock();
             let is_there = asked != digest(*newest);
             *newest += u32::from(!is_there);
             Box::pin(std::future::ready((asked, Some(is_there))))

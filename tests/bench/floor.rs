@@ -7,13 +7,14 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use bytes::{BufMut as _, Bytes};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -34,7 +35,7 @@ type Frame = (u64, Bytes);
 type Link = mpsc::Sender<Frame>;
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// Reads frames until the link closes.
@@ -88,7 +89,9 @@ pub(crate) async fn gateway(worker: &str) -> anyhow::Result<()> {
                 clients.insert(*id, reply);
                 let _ = link.try_send((*id, event));
             }
-            Ok(Response::new(Full::new(response.await.unwrap_or_default())))
+            Ok(Response::new(Full::new(
+                response.await.unwrap_or_else(|_| Bytes::new()),
+            )))
         }
     };
     tokio::spawn(serve_http(announce().await?, answer));
@@ -136,14 +139,14 @@ async fn runtime_api(
         let (runtime, event) = oneshot::channel();
         locked(&pool).idle.push(runtime);
         locked(&pool).deliver();
-        let (id, event) = event.await.unwrap_or_default();
+        let (id, event) = event.await.expect("the pool keeps idle runtimes");
         Response::builder()
             .header("lambda-runtime-aws-request-id", id)
             .header("lambda-runtime-deadline-ms", 4_000_000_000_000_u64)
             .header("lambda-runtime-invoked-function-arn", "floor")
             .body(Full::new(event))
     };
-    Ok(response.unwrap_or_default())
+    Ok(response.expect("the headers are valid"))
 }
 
 /// Runs a custom runtime for one gateway, and prints its address on standard output.

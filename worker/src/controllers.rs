@@ -1,11 +1,12 @@
 //! The controllers that this worker knows from its options and from the catalog, with a channel to
 //! each. [`crate::session`] finds the leader among them.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use hearth_core::bounded::cache::Cache;
 use hearth_node::NodeEnv;
 use hearth_node::grpc::{ChannelError, ChannelOptions, ClusterChannel, ClusterIdentity, channel};
+use parking_lot::Mutex;
 
 /// The maximum number of cached channels. Their addresses come from the options and from leader
 /// hints.
@@ -48,7 +49,7 @@ impl Controllers {
     /// Replaces the learned addresses with those from the catalog. The configured addresses always
     /// stay.
     pub(crate) fn learn(&self, addrs: Vec<String>) {
-        let mut learned = self.learned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut learned = self.learned.lock();
         *learned = addrs;
         learned.retain(|addr| !self.addrs.contains(addr));
         learned.truncate(LEARNED_MAX);
@@ -57,7 +58,7 @@ impl Controllers {
     /// Returns the addresses of all known controllers, starting at a random one.
     pub(crate) fn in_random_order(&self, node_env: &NodeEnv) -> Vec<String> {
         let mut addrs = self.addrs.as_ref().clone();
-        let learned = self.learned.lock().unwrap_or_else(PoisonError::into_inner);
+        let learned = self.learned.lock();
         addrs.extend(learned.iter().cloned());
         drop(learned);
         if !addrs.is_empty() {

@@ -1,7 +1,7 @@
 //! CPU saturation detection. On saturated CPUs a new sandbox only slows down the others. Gateways
 //! decide with `is_served_soon` in `crates/routing/src/rules/queue.rs`.
 
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 
 use crate::sandbox::driver::CpuTimes;
 
@@ -62,15 +62,12 @@ impl CpuMonitor {
 
     /// Returns the moving average of the CPU use.
     pub(crate) fn busy_per_mille(&self) -> u64 {
-        self.last
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .busy_per_mille
+        self.last.lock().busy_per_mille
     }
 
     /// Returns the number of CPUs if they were saturated at the last reading, or else 0.
     pub(crate) fn saturated(&self, now_us: u64, read: impl FnOnce() -> Option<CpuTimes>) -> u32 {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         let passed_us = now_us.saturating_sub(last.at_us);
         let test = if last.is_saturated { GOES_ON } else { BEGINS };
         if passed_us >= test.after_us

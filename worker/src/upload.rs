@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
@@ -17,6 +17,7 @@ use hearth_node::blocking;
 use hearth_node::clock::tick;
 use hearth_node::grpc::with_deadline;
 use hearth_proto::internal::v1 as pb;
+use parking_lot::Mutex;
 use pb::segment_store_client::SegmentStoreClient;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -131,8 +132,8 @@ async fn run_blocking<T: Send + 'static>(
     done.map_err(internal)
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+fn locked<T>(mutex: &Mutex<T>) -> parking_lot::MutexGuard<'_, T> {
+    mutex.lock()
 }
 
 /// Returns the next events by kind, as many as fill one segment. There are none after the last event.

@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_core::ids::{AccountId, VersionKey};
@@ -17,6 +17,7 @@ use hearth_core::vpc::{
 };
 use hearth_node::NodeEnv;
 use hearth_proto::internal::v1 as pb;
+use parking_lot::{Mutex, MutexGuard};
 use pb::catalog_client::CatalogClient;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
@@ -109,7 +110,7 @@ impl Drop for AddressLease {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl OpenInterface {

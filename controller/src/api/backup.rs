@@ -4,7 +4,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -15,6 +15,7 @@ use hearth_node::clock::SharedClock;
 use hearth_node::credentials::KeySet;
 use hearth_node::random::SharedRandom;
 use hearth_proto::internal::v1 as pb;
+use parking_lot::Mutex;
 use pb::backup_part::Part;
 use pb::backups_server::Backups;
 use tokio_util::sync::CancellationToken;
@@ -72,8 +73,8 @@ impl RunningBackup {
             .is_some_and(|moved| now_ms.saturating_sub(moved) < STALLED_MS)
     }
 
-    fn moved(&self) -> std::sync::MutexGuard<'_, Option<u64>> {
-        self.moved_ms.lock().unwrap_or_else(PoisonError::into_inner)
+    fn moved(&self) -> parking_lot::MutexGuard<'_, Option<u64>> {
+        self.moved_ms.lock()
     }
 
     /// Starts a backup. `None`: another backup is running.

@@ -7,8 +7,8 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +18,7 @@ use hearth_core::ids::{AccountId, MonotonicMs, NodeId};
 use hearth_core::name::FunctionName;
 use hearth_core::store::DocumentType as _;
 use hearth_proto::internal::v1 as pb;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, broadcast, mpsc};
 use tokio::time::MissedTickBehavior;
@@ -59,7 +60,7 @@ struct DueFunctions {
 
 impl DueFunctions {
     fn keys(&self) -> MutexGuard<'_, BTreeSet<Key>> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+        self.keys.lock()
     }
 
     fn add(&self, keys: impl IntoIterator<Item = Key>) {
@@ -107,7 +108,7 @@ pub(crate) struct Followers {
 impl Followers {
     /// Reserves one of a worker's streams, so that no worker can take the slots of all readers.
     pub(crate) fn admit(&self, worker: NodeId) -> Result<OwnedSemaphorePermit, Status> {
-        let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut streams = self.streams.lock();
         let free = streams
             .entry(worker)
             .or_insert_with(|| Arc::new(Semaphore::new(WORKER_STREAMS_MAX)));
@@ -117,7 +118,7 @@ impl Followers {
     }
 
     fn index(&self) -> MutexGuard<'_, FollowerIndex> {
-        self.index.lock().unwrap_or_else(PoisonError::into_inner)
+        self.index.lock()
     }
 
     fn on_change(&self, key: &Key) {

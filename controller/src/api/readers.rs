@@ -2,10 +2,11 @@
 //! register with the cluster, so this list is how operators see them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hearth_proto::internal::v1 as pb;
+use parking_lot::{Mutex, MutexGuard};
 
 /// Maximum length of each text that a gateway reports about itself.
 const TEXT_MAX: usize = 256;
@@ -26,7 +27,7 @@ pub(crate) struct ReaderGuard {
 
 impl Readers {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, pb::GatewayReader>> {
-        self.readers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.readers.lock()
     }
 
     /// Adds a gateway that starts reading. The caller limits the number of gateways.

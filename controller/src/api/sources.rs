@@ -1,11 +1,12 @@
 //! Tracks which gateways read event sources. Each of them polls the leader for the list of all such
 //! gateways, and derives from that list which event source mappings it serves.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use hearth_core::ids::{MonotonicMs, NodeId};
 use hearth_core::source_assignment::GatewayRoster;
 use hearth_proto::internal::v1 as pb;
+use parking_lot::Mutex;
 use tonic::Status;
 
 /// The gateways that have polled for event sources while this controller leads. Clones share the
@@ -21,7 +22,7 @@ impl SourceReaders {
         term: u64,
         now: MonotonicMs,
     ) -> Result<pb::EventSourcesReply, Status> {
-        let mut gateways = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut gateways = self.0.lock();
         if !gateways.record_poll(term, NodeId(request.node_id), request.is_leaving, now) {
             return Err(Status::unavailable(
                 "the leader is new and does not know all gateways yet",

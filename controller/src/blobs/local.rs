@@ -5,13 +5,14 @@
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use hearth_node::disk::write_within_budget;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::read::{DigestCheck, checked};
 use super::{BlobError, BlobInfo, BlobStore, BlobStream, CHUNK_BYTES, Digest};
@@ -193,7 +194,7 @@ impl Drop for PartialFile {
 }
 
 fn lock(naming: &Mutex<()>) -> MutexGuard<'_, ()> {
-    naming.lock().unwrap_or_else(PoisonError::into_inner)
+    naming.lock()
 }
 
 fn sync_dir(dir: &Path) -> io::Result<()> {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{Stream, StreamExt, TryStreamExt, future, stream};
 use hearth_proto::internal::v1 as pb;
 use hearth_proto::internal::v1::blob_peer_client::BlobPeerClient;
+use parking_lot::Mutex;
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
@@ -85,7 +86,7 @@ impl ReplicatedBlobs {
     }
 
     fn client(&self, address: &str) -> Result<BlobPeerClient<Channel>, String> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         let channel = match channels.get(address) {
             Some(channel) => channel.clone(),
             None => {

@@ -2,13 +2,13 @@
 //! upload until it is collected, so recent uploads count even if nothing refers to them.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hearth_core::ids::{AccountId, Digest};
 use hearth_node::clock::SharedClock;
 use hearth_node::disk::DiskBudget;
 use hearth_node::share::share_of;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The space of the smallest file.
 const BLOCK_BYTES: u64 = 4_096;
@@ -125,7 +125,7 @@ impl UploadShares {
     }
 
     fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ledger.lock()
     }
 
     /// Counts a blob for its account, which refers to the blobs in `referenced` already. Drop the

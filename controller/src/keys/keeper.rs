@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_core::error::{Error, ErrorCode, NOT_DONE};
@@ -15,6 +15,7 @@ use hearth_node::blocking;
 use hearth_node::credentials::{IdentityKey, KeyPurpose, KeyRing, KeySet, MasterKey, Vault};
 use hearth_node::health::Health;
 use hearth_node::random::SharedRandom;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::{load, read_ring, write_ring};
@@ -148,9 +149,7 @@ impl KeyKeeper {
     }
 
     fn configured(&self) -> MutexGuard<'_, MasterKey> {
-        self.configured
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.configured.lock()
     }
 
     /// Adopts the key ring in this controller's copy of the state, and returns the keys.

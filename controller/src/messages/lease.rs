@@ -3,7 +3,7 @@
 //! the same message.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex as StdMutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use hearth_core::messages::{
 use hearth_core::planted::{self, PlantedBug};
 use hearth_node::clock::SharedClock;
 use hearth_node::shutdown::Shutdown;
+use parking_lot::{Mutex as StdMutex, MutexGuard};
 use tokio::sync::{Mutex, oneshot, watch};
 use tracing::{debug, info};
 
@@ -106,7 +107,7 @@ struct LeasingGuard<'l>(&'l ConsumerQueue, Vec<u64>);
 
 impl ConsumerQueue {
     fn leasing(&self) -> MutexGuard<'_, BTreeSet<u64>> {
-        self.leasing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.leasing.lock()
     }
 }
 
@@ -128,7 +129,7 @@ impl Drop for LeasingGuard<'_> {
 impl ConsumerQueues {
     /// Returns a consumer's wait queue. Per-target queues are removed when they are empty.
     fn queue_for(&self, want: &LeaseFilter) -> Arc<ConsumerQueue> {
-        let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lines = self.0.lock();
         lines.retain(|(_, target), line| target.is_none() || Arc::strong_count(line) > 1);
         let kind = match want.only {
             Some(_) => String::new(),

@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::{fmt, io, mem};
 
 use hearth_core::messages::OrderedStore;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::raft::storage::{StateEngine, StateView};
@@ -122,7 +123,7 @@ impl DiskStore {
     }
 
     fn buffer(&self) -> MutexGuard<'_, WriteBuffer> {
-        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
+        self.buffer.lock()
     }
 
     fn or_fail<T: Default>(&self, result: io::Result<T>) -> T {
@@ -176,10 +177,7 @@ impl OrderedStore for DiskStore {
     }
 
     fn set(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
-        let buffer = self
-            .buffer
-            .get_mut()
-            .unwrap_or_else(PoisonError::into_inner);
+        let buffer = self.buffer.get_mut();
         if value.is_some()
             && let Some((prefix, start)) =
                 buffer.starts.range_mut::<Vec<u8>, _>(..=&key).next_back()

@@ -2,17 +2,17 @@
 //! opaque bytes here. This module defines the trait, and the cell in which consensus holds the
 //! state machine. The implementations are outside `raft`.
 
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
 
-/// How often a reader of a state on disk tries the lock before it gives up its runtime thread, and
-/// the pause between two tries. Most writes end within that time.
-const READ_TRIES: u32 = 10;
-const READ_PAUSE: Duration = Duration::from_micros(100);
+/// How long a reader of a state on disk waits for the lock before it gives up its runtime thread.
+/// Most writes complete within that time.
+const READ_WAIT: Duration = Duration::from_millis(1);
 
 /// A replicated state. It is pure, synchronous and deterministic. So every controller that applies
 /// the same commands in the same order has the same state.
@@ -169,20 +169,13 @@ impl<M: Machine> MachineCell<M> {
         Self::blocking(|| self.read(f))
     }
 
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the standard lock cannot wait with a timeout"
-    )]
     fn read_lock(&self) -> RwLockReadGuard<'_, M> {
-        if M::IS_ON_DISK {
-            for _ in 0..READ_TRIES {
-                if let Ok(machine) = self.machine.try_read() {
-                    return machine;
-                }
-                std::thread::sleep(READ_PAUSE);
-            }
+        if M::IS_ON_DISK
+            && let Some(machine) = self.machine.try_read_for(READ_WAIT)
+        {
+            return machine;
         }
-        Self::blocking(|| self.machine.read().unwrap_or_else(PoisonError::into_inner))
+        Self::blocking(|| self.machine.read())
     }
 
     /// Runs work that may wait for the disk. The other tasks of this thread move to another one
@@ -198,7 +191,7 @@ impl<M: Machine> MachineCell<M> {
 
     pub(super) fn write<T>(&self, f: impl FnOnce(&mut M) -> T) -> T {
         let _guard = PanicGuard(&self.panicked);
-        Self::blocking(|| f(&mut self.machine.write().unwrap_or_else(PoisonError::into_inner)))
+        Self::blocking(|| f(&mut self.machine.write()))
     }
 
     /// Notifies readers that the state machine has applied all entries up to `index`.

@@ -2,11 +2,12 @@
 //! gaps between the leader's heartbeats. A background task uses them to decide when this node may
 //! start an election. The rules are in `crate::rules::election`.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_core::ids::MonotonicMs;
 use hearth_node::clock::SharedClock;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::types::Vote;
@@ -47,7 +48,7 @@ impl Measurements {
     }
 
     fn state(&self) -> MutexGuard<'_, MeasurementState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn now(&self) -> MonotonicMs {

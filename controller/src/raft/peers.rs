@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_core::{Error, ErrorCode};
 use hearth_proto::internal::v1 as pb;
 use hearth_proto::internal::v1::raft_peer_client::RaftPeerClient;
 use hearth_proto::status::to_status;
+use parking_lot::{Mutex, MutexGuard};
 use tonic::transport::{Channel, Uri};
 use tonic::{Request, Status};
 
@@ -77,7 +78,7 @@ impl Channels {
     }
 
     fn all(&self) -> MutexGuard<'_, BTreeMap<(u64, Lane), CachedChannel>> {
-        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cached.lock()
     }
 }
 
@@ -183,12 +184,12 @@ impl Peers {
 
     /// Stores the ids of the nodes' disks from the membership.
     pub(super) fn set_disk_ids(&self, disks: BTreeMap<u64, String>) {
-        *self.disks.lock().unwrap_or_else(PoisonError::into_inner) = disks;
+        *self.disks.lock() = disks;
     }
 
     /// Returns the id of the disk of `node` in the membership.
     fn known_disk(&self, node: u64) -> Option<String> {
-        let disks = self.disks.lock().unwrap_or_else(PoisonError::into_inner);
+        let disks = self.disks.lock();
         disks.get(&node).filter(|disk| !disk.is_empty()).cloned()
     }
 

@@ -4,10 +4,11 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_core::planted::{self, PlantedBug};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::snapshot_file::{self, FormatError};
@@ -172,7 +173,7 @@ impl SnapshotStore {
     /// Writes a snapshot, which is durable when this returns. A snapshot older than the newest is
     /// not written. Blocks.
     pub(super) fn save(&self, meta: &SnapshotMeta, body: &[u8]) -> io::Result<()> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.lock();
         let index = meta.last_log_id.map(|last| last.index);
         if *self.durable.borrow() > index {
             return Ok(());
@@ -320,7 +321,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let snapshots = SnapshotStore::open(Arc::new(MachineFiles), dir.path()).unwrap();
         snapshots.save(&meta(5), b"whole").unwrap();
-        let writing = snapshots.writing.lock().unwrap();
+        let writing = snapshots.writing.lock();
         let (found, newest) = mpsc::sync_channel(1);
         let request = snapshots.clone();
         let peer = thread::spawn(move || drop(found.send(request.newest().unwrap())));

@@ -14,7 +14,7 @@ mod totals;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -31,6 +31,7 @@ use hearth_logstore::segment::{self, FULL_BYTES, SegmentIndex, SegmentKind};
 use hearth_node::blocking;
 use hearth_node::clock::SharedClock;
 use hearth_node::slots::Slots;
+use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
 use tonic::Status;
 
@@ -88,7 +89,7 @@ impl Weighter<ids::Digest, Arc<SegmentIndex>> for IndexBytes {
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 fn document_kind(kind: SegmentKind) -> &'static str {

@@ -1,13 +1,14 @@
 //! The gRPC service through which workers upload segments and gateways query them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt as _};
 use hearth_core::ids::AccountId;
 use hearth_logstore::segment::{MAX_BYTES, SegmentKind};
 use hearth_node::slots::{Slot, Slots};
 use hearth_proto::internal::v1 as pb;
+use parking_lot::Mutex;
 use pb::segment_store_server::{self, SegmentStoreServer};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

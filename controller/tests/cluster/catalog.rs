@@ -1,7 +1,7 @@
 //! Tests of the catalog's stream.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_core::control::ControlRequest;
@@ -12,6 +12,7 @@ use hearth_core::store::{
 use hearth_node::grpc::ClusterChannel;
 use hearth_proto::convert;
 use hearth_proto::internal::v1 as pb;
+use parking_lot::Mutex;
 use pb::catalog_client::CatalogClient;
 use sha2::Digest as _;
 use tokio::sync::mpsc;
@@ -58,7 +59,7 @@ impl CatalogReader {
                 .unwrap()
                 .into_inner();
             while let Ok(Some(update)) = updates.message().await {
-                shared.lock().unwrap().take(update);
+                shared.lock().take(update);
             }
         });
         Self {
@@ -68,10 +69,7 @@ impl CatalogReader {
     }
 
     pub(crate) async fn until(&self, what: &str, condition: impl Fn(&CatalogCopy) -> bool) {
-        until(what, async || {
-            condition(&self.copy.lock().unwrap()).then_some(())
-        })
-        .await;
+        until(what, async || condition(&self.copy.lock()).then_some(())).await;
     }
 }
 
@@ -139,7 +137,7 @@ async fn readers_see_the_snapshot_and_then_every_change() {
             .await;
     }
     let environment = |reader: &CatalogReader| {
-        let copy = reader.copy.lock().unwrap();
+        let copy = reader.copy.lock();
         copy.functions["new"].latest.config.environment.is_some()
     };
     assert!(!environment(&reader), "gateways learn no environments");

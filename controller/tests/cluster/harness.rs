@@ -5,7 +5,7 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -24,6 +24,7 @@ use hearth_proto::internal::v1 as pb;
 use hearth_proto::internal::v1::blobs_client::BlobsClient;
 use hearth_proto::internal::v1::cluster_admin_client::ClusterAdminClient;
 use hearth_proto::internal::v1::control_client::ControlClient;
+use parking_lot::Mutex;
 use pb::put_blob_request::Part;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Runtime;
@@ -43,7 +44,7 @@ pub(crate) struct NamedNetwork(Arc<Mutex<BTreeMap<String, SocketAddr>>>);
 #[async_trait]
 impl Net for NamedNetwork {
     async fn connect(&self, addr: &str) -> io::Result<NetStream> {
-        let known = self.0.lock().unwrap().get(addr).copied();
+        let known = self.0.lock().get(addr).copied();
         match known {
             Some(known) => TcpNet.connect(&known.to_string()).await,
             None => Err(io::Error::new(io::ErrorKind::ConnectionRefused, addr)),
@@ -184,11 +185,7 @@ impl Cluster {
             .unwrap();
         let started = runtime.spawn(hearth_controller::start(options, node_env));
         let controller = started.await.unwrap().unwrap();
-        self.names
-            .0
-            .lock()
-            .unwrap()
-            .insert(name(id), controller.addr);
+        self.names.0.lock().insert(name(id), controller.addr);
         let node = Node {
             controller: Some(controller),
             runtime: Some(runtime),
@@ -225,7 +222,7 @@ impl Cluster {
 
     /// Kills a controller as `kill -9` does, without a leadership transfer.
     pub(crate) fn kill(&mut self, id: u64) {
-        self.names.0.lock().unwrap().remove(&name(id));
+        self.names.0.lock().remove(&name(id));
         self.nodes.remove(&id);
     }
 
@@ -236,7 +233,7 @@ impl Cluster {
         let controller = node.controller.take().unwrap();
         let completed = runtime.spawn(controller.shutdown());
         completed.await.unwrap().unwrap();
-        self.names.0.lock().unwrap().remove(&name(id));
+        self.names.0.lock().remove(&name(id));
         runtime.shutdown_background();
     }
 

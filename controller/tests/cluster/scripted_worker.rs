@@ -2,7 +2,7 @@
 //! real, but it has no sandboxes.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_core::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
@@ -13,6 +13,7 @@ use hearth_node::clock::{Clock, SystemClock};
 use hearth_node::grpc::ClusterChannel;
 use hearth_proto::convert;
 use hearth_proto::internal::v1 as pb;
+use parking_lot::{Mutex, MutexGuard};
 use pb::worker_order::Order;
 use pb::worker_registry_client::WorkerRegistryClient;
 use pb::worker_report::Report;
@@ -136,7 +137,7 @@ impl ScriptedWorker {
     }
 
     pub(crate) fn known(&self) -> MutexGuard<'_, ScriptedState> {
-        self.known.lock().unwrap()
+        self.known.lock()
     }
 
     /// Acquires a permit and holds it.
@@ -146,7 +147,7 @@ impl ScriptedWorker {
 
     /// Acquires a permit through a worker's state alone, for a worker that has no connection.
     pub(crate) fn acquire_of(known: &Mutex<ScriptedState>, pool: &PoolKey) -> bool {
-        let mut known = known.lock().unwrap();
+        let mut known = known.lock();
         match known.permits.try_acquire(pool, now()) {
             AcquireResult::Permit(permit) => {
                 known.held.push((pool.clone(), permit));
@@ -181,11 +182,11 @@ impl SessionTask {
     async fn run(self) {
         loop {
             for (id, channel) in &self.channels {
-                if self.known.lock().unwrap().is_paused {
+                if self.known.lock().is_paused {
                     break;
                 }
                 self.session(*id, channel.clone()).await;
-                let mut known = self.known.lock().unwrap();
+                let mut known = self.known.lock();
                 known.leader = None;
                 if known.is_superseded || self.leaving.is_cancelled() {
                     return;
@@ -226,7 +227,7 @@ impl SessionTask {
                         }
                         Order::RegisterReply(_) => {
                             is_registered = true;
-                            self.known.lock().unwrap().leader = Some(controller);
+                            self.known.lock().leader = Some(controller);
                         }
                         _ => {}
                     }
@@ -249,7 +250,7 @@ impl SessionTask {
             ..self.heartbeat()
         };
         send(Report::Heartbeat(draining)).await;
-        let given_back = self.known.lock().unwrap().permits.give_back();
+        let given_back = self.known.lock().permits.give_back();
         for response in &given_back {
             send(shrink_response(response)).await;
         }
@@ -258,7 +259,7 @@ impl SessionTask {
     }
 
     fn heartbeat(&self) -> pb::Heartbeat {
-        let renewal = self.known.lock().unwrap().permits.renewal(now());
+        let renewal = self.known.lock().permits.renewal(now());
         let pools = renewal.pools.iter().map(|(pool, report)| pb::PoolUse {
             pool: Some(pool.into()),
             ceiling: report.ceiling,
@@ -280,12 +281,12 @@ impl SessionTask {
                 free_mib: 4_096,
                 ..pb::WorkerCapacity::default()
             }),
-            charges: self.known.lock().unwrap().charges.clone(),
+            charges: self.known.lock().charges.clone(),
         }
     }
 
     fn on_order(&self, order: Order) -> Option<Report> {
-        let mut known = self.known.lock().unwrap();
+        let mut known = self.known.lock();
         match order {
             Order::NotLeader(_) | Order::RegisterReply(_) | Order::SetDraining(_) => None,
             Order::SetReservations(order) => {

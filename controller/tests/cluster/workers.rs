@@ -447,7 +447,7 @@ async fn a_silent_workers_permits_go_to_another_when_it_must_have_stopped() {
     .await;
     // Measure from the last acknowledged heartbeat, because on a busy host the worker may have
     // fallen silent before it was stopped.
-    let heard_at = known.lock().unwrap().heard_at;
+    let heard_at = known.lock().heard_at;
     let waited = SystemClock.monotonic_ms() - heard_at.0;
     assert!(waited >= TTL_MS + 1_000, "{waited} ms");
     assert!(!ScriptedWorker::acquire_of(&known, &pool), "it is fenced");

@@ -6,12 +6,12 @@
 //! which never grants access. They are read only if the request is then denied.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hearth_aws_protocol::model::Operation;
 use hearth_aws_protocol::shape::Shape;
 use hearth_core::Arn;
 use hearth_core::policy::{KNOWN, RESOURCE_TAGS, needs_resource};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Map, Value};
 
 use crate::authority::ConditionContext;
@@ -170,9 +170,7 @@ impl RequestPermissions {
     }
 
     fn resources(&self) -> MutexGuard<'_, ResourceTags> {
-        self.resources
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.resources.lock()
     }
 
     /// Reads the resource tags that were unknown in the last denied authorization query. Returns

@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::pin::pin;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -18,6 +17,7 @@ use hearth_core::error::Result;
 use hearth_core::events::DELIVERIES;
 use hearth_core::ids::UnixMs;
 use hearth_core::limits::MESSAGE_CHANGES_MAX;
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -197,10 +197,7 @@ impl ConsumerMetrics {
     /// Returns the level at which an outcome is logged now, or `None` if its last line is too
     /// recent. A failed lease is a warning only if it repeats, because every election causes one.
     fn log_level(&self, consumer: &str, outcome: &'static str, now_ms: u64) -> Option<Level> {
-        let mut logged = self
-            .logged_ms
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged_ms.lock();
         let key = (consumer.to_owned(), outcome);
         let since_ms = logged.get(&key).map_or(u64::MAX, |at| now_ms.abs_diff(*at));
         if since_ms < LOG_EVERY_MS {

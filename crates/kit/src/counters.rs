@@ -3,10 +3,10 @@
 //! buffered values to the workers shortly afterwards.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use hearth_core::ids::AccountId;
 use hearth_core::metrics::{MINUTE_S, Metric, MetricBuffer, Point, SeriesKey, Stats};
+use parking_lot::Mutex;
 
 use crate::Context;
 
@@ -42,7 +42,7 @@ impl MetricScope<'_> {
 impl Counters {
     /// Runs `change` on the metric buffer while holding its lock.
     pub fn with<T>(&self, change: impl FnOnce(&mut MetricBuffer) -> T) -> T {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.0.lock())
     }
 
     /// Records metric values at a timestamp. Each entry has a name, a unit and a value. Values are

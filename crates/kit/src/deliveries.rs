@@ -301,7 +301,9 @@ fn unknown(service: &str, age_ms: u64) -> DeliveryOutcome {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
+
+    use parking_lot::Mutex;
 
     use super::*;
     use crate::consumer::{ConsumerMetrics, consume_due};
@@ -391,7 +393,7 @@ mod tests {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let sees = Arc::clone(&seen);
         memory.function(RECEIVER, move |payload| {
-            let mut seen = sees.lock().unwrap();
+            let mut seen = sees.lock();
             seen.push(String::from_utf8(payload.to_vec()).unwrap());
             let response = match seen.len() {
                 count if count >= taken_at => "null",
@@ -412,7 +414,7 @@ mod tests {
         let (memory, seen) = receiver(3);
         let cx = memory.context(&account);
         run(cx.deliver(delivery(), send_to_receiver)).unwrap();
-        let count = || seen.lock().unwrap().len();
+        let count = || seen.lock().len();
         run(memory.run_deliveries(&account));
         assert_eq!(count(), 1, "the next attempt is not due");
         for attempts in [2, 3, 3] {
@@ -420,7 +422,7 @@ mod tests {
             run(memory.run_deliveries(&account));
             assert_eq!(count(), attempts);
         }
-        let seen = seen.lock().unwrap();
+        let seen = seen.lock();
         let (numbers, ids): (Vec<_>, Vec<_>) =
             seen.iter().map(|one| one.split_once(' ').unwrap()).unzip();
         assert_eq!(numbers, ["1", "2", "2"]);
@@ -440,11 +442,11 @@ mod tests {
             let promised = cx.enqueue_delivery_once("id".to_owned(), Duration::ZERO, delivery);
             run(promised).unwrap();
         }
-        assert!(seen.lock().unwrap().is_empty());
+        assert!(seen.lock().is_empty());
         run(memory.run_deliveries(&account));
         memory.advance(600_000);
         run(memory.run_deliveries(&account));
-        assert_eq!(seen.lock().unwrap().len(), 1);
+        assert_eq!(seen.lock().len(), 1);
     }
 
     /// An operator sees a delivery that its receiver rejected immediately, and can redrive it.
@@ -457,7 +459,7 @@ mod tests {
         let reject: DeliverFn = |_, _| Box::pin(async { failed("No.".to_owned()) });
         run(cx.deliver(delivery(), reject)).unwrap();
         run(memory.run_deliveries(&account));
-        assert!(seen.lock().unwrap().is_empty(), "nobody tries it again");
+        assert!(seen.lock().is_empty(), "nobody tries it again");
         memory.advance(1_000);
         assert_eq!(memory.redrive(), ["No."]);
         let trace: DeliverFn = |cx, attempt| {
@@ -483,6 +485,6 @@ mod tests {
         run(run_due_deliveries(&cx, |_| None));
         memory.advance(60_000);
         run(memory.run_deliveries(&account));
-        assert_eq!(seen.lock().unwrap().len(), 1);
+        assert_eq!(seen.lock().len(), 1);
     }
 }

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context as Polled, Poll, Waker};
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use hearth_core::ids::AccountId;
 use hearth_core::store::{Conflict, DocumentQuery, Documents, Page, Transaction};
 use http::request::Parts as Head;
 use http::{Request, Response};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Map, Value};
 
 use crate::cloudformation::ResourceTypes;
@@ -113,7 +114,7 @@ impl InMemoryPlatform {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Creates a request context for the account's owner in the region `us-east-1`.
@@ -219,10 +220,7 @@ impl InMemoryPlatform {
         arn: &str,
         function: impl Fn(&Bytes) -> InvocationOutput + Send + Sync + 'static,
     ) {
-        let mut functions = self
-            .functions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut functions = self.functions.lock();
         functions.insert(arn.to_owned(), Arc::new(Box::new(function)));
     }
 }
@@ -302,10 +300,7 @@ impl Platform for InMemoryPlatform {
     async fn invoke(&self, invocation: Invocation<'_>, payload: Bytes) -> Result<InvocationOutput> {
         self.begin_call()?;
         let function_arn = invocation.function_arn;
-        let functions = self
-            .functions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let functions = self.functions.lock();
         let function = functions.get(function_arn).cloned();
         drop(functions);
         let function = function.ok_or_else(|| {

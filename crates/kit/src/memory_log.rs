@@ -1,7 +1,5 @@
 //! An in-memory message log with the same rules as the controllers' log.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use async_trait::async_trait;
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::ids::{NodeId, UnixMs};
@@ -11,6 +9,7 @@ use hearth_core::messages::{
     MessageOutcome, MessagePhase, MessageStep, NewMessage, QueueCounts, QueueMessageOptions, Reply,
     RoundRobin, Target,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::messages::{
     LeaseRequest, LeaseSource, MessageOptions, Messages, OutgoingMessage, QueueLease, SendReceipt,
@@ -38,7 +37,7 @@ impl State {
 
 impl InMemoryMessageLog {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -5,13 +5,14 @@
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound::{Included, Unbounded};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
 use futures::channel::oneshot;
 use hearth_core::custom_domains::DomainIndex;
 use hearth_core::ids::AccountId;
 use hearth_core::store::{ChangedDocument, Document, DocumentContent, Key, Transaction};
+use parking_lot::Mutex;
 
 use crate::{DocumentType, StoredDocument};
 
@@ -171,7 +172,7 @@ impl Mirror {
     }
 
     fn change(&self, change: impl FnOnce(&mut State)) {
-        let mut waiters = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiters = self.writer.lock();
         let mut next = State::clone(&self.state.load());
         change(&mut next);
         next.version += 1;
@@ -183,7 +184,7 @@ impl Mirror {
     pub async fn changed_since(&self, version: u64) {
         let (sender, dropped) = oneshot::channel();
         {
-            let mut waiters = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut waiters = self.writer.lock();
             if self.version() != version {
                 return;
             }

@@ -3,10 +3,11 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::channel::mpsc::{Receiver, Sender};
+use parking_lot::Mutex;
 
 use crate::Context;
 
@@ -44,7 +45,7 @@ impl WebSocketUpgrade {
 
     /// Starts the session. Returns `None` if it was already started.
     pub fn begin(&self, cx: Context, socket: Socket) -> Option<SocketSessionFuture> {
-        let mut talk = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut talk = self.0.lock();
         Some(talk.take()?(cx, socket))
     }
 }

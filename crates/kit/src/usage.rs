@@ -3,10 +3,10 @@
 //! workers a little later.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hearth_core::ids::AccountId;
 use hearth_core::usage::{BillableItem, HOUR_S, UsageRecord};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::Context;
 
@@ -20,7 +20,7 @@ pub struct UsageBuffer(Mutex<BTreeMap<UsageRecord, u64>>);
 
 impl UsageBuffer {
     fn amounts(&self) -> MutexGuard<'_, BTreeMap<UsageRecord, u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Adds usage to its counter. If the counter does not exist yet and the buffer is full, the

@@ -2,9 +2,9 @@
 //! the authenticated connection, and can be reached only during its handshake.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hearth_node::random::SharedRandom;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::{Carrier, GatewayLink, Link, WorkerLink};
@@ -16,7 +16,7 @@ pub(crate) const NO_TICKET: Ticket = [0; 16];
 /// Returns the gateway's ends of the links that workers of this process are offering.
 fn in_process_offers() -> MutexGuard<'static, BTreeMap<Ticket, GatewayLink>> {
     static OFFERS: Mutex<BTreeMap<Ticket, GatewayLink>> = Mutex::new(BTreeMap::new());
-    OFFERS.lock().unwrap_or_else(PoisonError::into_inner)
+    OFFERS.lock()
 }
 
 /// Returns a link to the worker that issued the ticket, if that worker is in this process.

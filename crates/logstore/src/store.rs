@@ -2,14 +2,15 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hearth_core::ids::AccountId;
 use hearth_core::logs::{GroupName, RetentionDays, StreamName};
 use hearth_node::clock::SharedClock;
 use hearth_node::random::SharedRandom;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{broadcast, watch};
 
 use crate::error::StoreError;
@@ -54,7 +55,7 @@ pub(crate) struct SharedStoreState {
 impl SharedStoreState {
     /// Locks the index. Hold the lock only briefly, and never while waiting or accessing a file.
     pub(crate) fn index(&self) -> MutexGuard<'_, StoreIndex> {
-        self.index.lock().unwrap_or_else(PoisonError::into_inner)
+        self.index.lock()
     }
 }
 

@@ -4,8 +4,9 @@
 //! The HTTP server is in `admin.rs`. The checks themselves belong to the components.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use tokio::sync::watch;
 
@@ -76,7 +77,7 @@ impl Health {
 
     fn state(&self) -> MutexGuard<'_, HealthState> {
         // It is safe to ignore lock poisoning, because each method leaves the maps consistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Adds or changes a condition of readiness.

@@ -4,9 +4,10 @@
 //! The components register and keep their own metrics.
 
 use std::fmt::{self, Debug};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use nix::unistd::{SysconfVar, sysconf};
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
@@ -85,12 +86,12 @@ impl Metrics {
     }
 
     fn with_registry(&self, change: impl FnOnce(&mut Registry)) {
-        change(&mut self.registry.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.registry.lock());
     }
 
     /// Returns all metrics as OpenMetrics text.
     pub fn render(&self) -> String {
-        let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
+        let registry = self.registry.lock();
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &registry)
             .expect("writing to a String does not fail");

@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use parking_lot::Mutex;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -49,10 +50,7 @@ struct NameGuard {
 
 impl Drop for NameGuard {
     fn drop(&mut self) {
-        self.names
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(&self.id);
+        self.names.lock().remove(&self.id);
     }
 }
 
@@ -113,7 +111,7 @@ impl Shutdown {
     }
 
     fn named(&self, name: &str) -> NameGuard {
-        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.names.lock();
         let id = names.last_key_value().map_or(0, |(id, _)| id + 1);
         names.insert(id, name.to_owned());
         NameGuard {
@@ -160,7 +158,7 @@ impl Shutdown {
         {
             return Ok(());
         }
-        let names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let names = self.names.lock();
         Err(ShutdownTimeout {
             tasks: names.values().cloned().collect(),
         })

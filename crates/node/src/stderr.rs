@@ -3,8 +3,10 @@
 //! them the node.
 
 use std::io::{self, Write};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// The maximum bytes of queued lines. This is enough for some seconds of a node that logs as much
 /// as it can. More lines are dropped and counted.
@@ -50,13 +52,12 @@ impl LogLineQueue {
     /// Waits until all lines are written, at most for `limit`.
     pub(crate) fn wait_written(&self, limit: Duration) {
         let is_behind = |state: &mut QueueState| state.is_writing || !state.waiting.is_empty();
-        let (state, changed) = (self.lock(), &self.shared.changed);
-        drop(changed.wait_timeout_while(state, limit, is_behind));
+        let (mut state, changed) = (self.lock(), &self.shared.changed);
+        changed.wait_while_for(&mut state, is_behind, limit);
     }
 
     fn lock(&self) -> MutexGuard<'_, QueueState> {
-        let state = self.shared.state.lock();
-        state.unwrap_or_else(PoisonError::into_inner)
+        self.shared.state.lock()
     }
 
     /// Writes lines for ever. The loop ends only with the process.
@@ -76,11 +77,9 @@ impl LogLineQueue {
         let mut state = self.lock();
         state.is_writing = false;
         self.shared.changed.notify_all();
-        let waited = self
-            .shared
+        self.shared
             .changed
-            .wait_while(state, |state| state.waiting.is_empty());
-        state = waited.unwrap_or_else(PoisonError::into_inner);
+            .wait_while(&mut state, |state| state.waiting.is_empty());
         state.is_writing = true;
         (
             std::mem::take(&mut state.waiting),
@@ -139,7 +138,7 @@ mod tests {
     impl Write for StalledSink {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             let _ = self.gate.recv();
-            self.written.lock().unwrap().write(bytes)
+            self.written.lock().write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -170,13 +169,13 @@ mod tests {
             lines.write_all(&line).unwrap();
         }
         lines.wait_written(Duration::ZERO);
-        assert!(written.lock().unwrap().is_empty());
+        assert!(written.lock().is_empty());
 
         drop(open);
         lines.wait_written(LONG);
         let dropped = dropped.load(Ordering::Relaxed);
         assert!(dropped > 0);
-        let whole = u64::try_from(written.lock().unwrap().len() / line.len()).unwrap();
+        let whole = u64::try_from(written.lock().len() / line.len()).unwrap();
         assert_eq!(whole + dropped, count);
     }
 
@@ -209,6 +208,6 @@ mod tests {
             all.extend_from_slice(line.as_bytes());
         }
         lines.wait_written(LONG);
-        assert_eq!(*written.lock().unwrap(), all);
+        assert_eq!(*written.lock(), all);
     }
 }

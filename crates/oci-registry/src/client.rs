@@ -10,7 +10,6 @@
 //! A token is cached for its repository until a registry rejects it.
 
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
@@ -19,6 +18,7 @@ use hearth_core::bounded::cache::Cache;
 use hearth_core::ids::AccountId;
 use hearth_core::image::Reference;
 use hearth_node::blocking;
+use parking_lot::Mutex;
 use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, Client, Response, StatusCode, Url};
@@ -147,7 +147,7 @@ impl Registry {
         // Record the CA file's size and modification time before reading it, so that a file that
         // changes during the read is read again next time.
         let stamp = stamp(&self.options.ca);
-        let mut cached = self.http.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.http.lock();
         // If the CA file is missing, assume that it is being replaced and keep using the cached
         // client.
         if let Some((known, client)) = &*cached

@@ -2,10 +2,11 @@
 //! `tests/e2e/lambda/test_images.py` uses real registries.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use hearth_core::ids::Digest;
 use hearth_core::image::{Descriptor, Reference};
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -63,10 +64,7 @@ impl ScriptedRegistry {
     /// Sets the responses to a path, or to a path with an authorization after it.
     fn on(&self, key: &str, responses: impl IntoIterator<Item = ScriptedResponse>) -> &Self {
         let responses = responses.into_iter().collect();
-        self.script
-            .lock()
-            .unwrap()
-            .insert(key.to_owned(), responses);
+        self.script.lock().insert(key.to_owned(), responses);
         self
     }
 
@@ -104,7 +102,7 @@ fn reply(script: &Mutex<Script>, head: &str) -> Vec<u8> {
         Some(value) => format!("{path} {value}"),
         None => path.to_owned(),
     };
-    let mut script = script.lock().unwrap();
+    let mut script = script.lock();
     // A response for requests without an authorization also applies to those with one.
     let key = if script.contains_key(&key) {
         key.as_str()

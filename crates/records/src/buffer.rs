@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
 
 use hearth_core::ids::AccountId;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::{Record, RecordGroup, RecordStream};
@@ -54,7 +55,7 @@ impl RecordBuffer {
         let mut hasher = DefaultHasher::new();
         stream.hash(&mut hasher);
         let shard = &self.shards[usize::from(hasher.finish().to_le_bytes()[0]) % SHARDS];
-        let shard = &mut *shard.lock().unwrap_or_else(PoisonError::into_inner);
+        let shard = &mut *shard.lock();
         let bytes = record.estimated_bytes();
         let share = shard.shares.entry((account.clone(), record.group()));
         let share = share.or_default();
@@ -89,7 +90,7 @@ impl RecordBuffer {
     pub fn take(&self) -> Vec<BufferedRecord> {
         let mut all = Vec::new();
         for shard in &self.shards {
-            let shard = std::mem::take(&mut *shard.lock().unwrap_or_else(PoisonError::into_inner));
+            let shard = std::mem::take(&mut *shard.lock());
             all.extend(shard.records);
         }
         if let Some(observe) = self.observer.get() {

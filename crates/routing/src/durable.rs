@@ -3,11 +3,12 @@
 //! that every way of invoking a function can start an execution.
 
 use std::fmt::Debug;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::function::FunctionConfig;
+use parking_lot::RwLock;
 use serde::Deserialize;
 
 use crate::invoke::{InvokeCall, InvokeError, InvokeOutcome};
@@ -72,11 +73,11 @@ pub(crate) struct DurableServiceSlot(RwLock<Option<Arc<dyn DurableExecutions>>>)
 
 impl DurableServiceSlot {
     pub(crate) fn set(&self, executions: Option<Arc<dyn DurableExecutions>>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = executions;
+        *self.0.write() = executions;
     }
 
     pub(crate) fn get(&self) -> Result<Arc<dyn DurableExecutions>> {
-        let executions = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let executions = self.0.read();
         let away = || {
             Error::new(
                 ErrorCode::Unavailable,

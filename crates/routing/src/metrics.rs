@@ -1,11 +1,12 @@
 //! Metrics of the invoke path, for Prometheus and for CloudWatch.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use hearth_core::ids::AccountId;
 use hearth_core::metrics::{MINUTE_S, SeriesKey, Stats};
 use hearth_core::name::FunctionRef;
 use hearth_kit::{Counters, MetricScope};
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
@@ -15,6 +16,13 @@ use crate::sharded::ShardedMap;
 use crate::throttles::Throttles;
 
 const NAMESPACE: &str = "AWS/Lambda";
+
+/// The times of invocations, in seconds.
+#[derive(Clone, Debug)]
+struct Latencies {
+    queue: Histogram,
+    invoke: Histogram,
+}
 
 /// The requests to one function URL since the last sweep.
 #[derive(Debug, Default)]
@@ -28,8 +36,7 @@ struct UrlCounts {
 /// Metrics of the invoke path.
 #[derive(Clone, Debug)]
 pub struct Metrics {
-    queue_seconds: Histogram,
-    invoke_seconds: Histogram,
+    latencies: Latencies,
     pub(crate) starts_requested: Counter,
     pub(crate) worker_streams: Gauge,
     pub(crate) ejected: Gauge,
@@ -47,14 +54,16 @@ pub struct Metrics {
 impl Metrics {
     pub(crate) fn register(metrics: &hearth_node::metrics::Metrics) -> Self {
         Self {
-            queue_seconds: metrics.register_seconds(
-                "gateway_queue",
-                "Time invocations waited for a sandbox, of those that waited",
-            ),
-            invoke_seconds: metrics.register_seconds(
-                "gateway_invoke",
-                "Time of an invocation at the gateway, with the function's run time",
-            ),
+            latencies: Latencies {
+                queue: metrics.register_seconds(
+                    "gateway_queue",
+                    "Time invocations waited for a sandbox, of those that waited",
+                ),
+                invoke: metrics.register_seconds(
+                    "gateway_invoke",
+                    "Time of an invocation at the gateway, with the function's run time",
+                ),
+            },
             starts_requested: metrics.register_counter(
                 "gateway_starts_asked",
                 "Sandbox starts requested from workers",
@@ -86,7 +95,7 @@ impl Metrics {
 
     /// Records the time of an invocation on the invoke path.
     pub fn invoked_ms(&self, ms: u64) {
-        self.invoke_seconds.observe(seconds(ms));
+        self.latencies.invoke.observe(seconds(ms));
     }
 
     /// Adds one to a CloudWatch count metric of a function.
@@ -117,7 +126,7 @@ impl Metrics {
     /// Counts a request to a function URL. It takes only a lock of that URL.
     pub fn record_url_request(&self, function: &FunctionRef, status: u16, latency_ms: u64) {
         let pending = self.urls.get_or_insert_with(function, Arc::default);
-        let mut pending = pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = pending.lock();
         let one_if = |holds: bool| Stats::from_value(f64::from(u8::from(holds)), 1.0);
         pending
             .client_errors
@@ -133,8 +142,7 @@ impl Metrics {
         let minute_s = unix_ms / 1_000 / MINUTE_S * MINUTE_S;
         self.urls.retain(|function, pending| {
             let is_in_use = Arc::strong_count(pending) > 1;
-            let counts =
-                std::mem::take(&mut *pending.lock().unwrap_or_else(PoisonError::into_inner));
+            let counts = std::mem::take(&mut *pending.lock());
             let requests = counts.latencies.count;
             if requests <= 0.0 {
                 return is_in_use;
@@ -199,7 +207,7 @@ impl Metrics {
 
     /// Records the time until an invocation got its sandbox or gave up.
     pub(crate) fn queued_ms(&self, ms: u64) {
-        self.queue_seconds.observe(seconds(ms));
+        self.latencies.queue.observe(seconds(ms));
     }
 }
 

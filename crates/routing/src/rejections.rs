@@ -1,8 +1,7 @@
 //! The error for a request that the controllers rejected each time until the deadline.
 
-use std::sync::{Mutex, PoisonError};
-
 use hearth_core::error::{Error, ErrorCode, UPGRADE_FIRST};
+use parking_lot::Mutex;
 
 /// Remembers whether the controllers rejected an operation because a cluster upgrade must finish
 /// first. That error is reported only at the deadline, because the upgrade may finish shortly, for
@@ -14,14 +13,14 @@ pub(crate) struct UpgradeRejections(Mutex<Option<String>>);
 impl UpgradeRejections {
     pub(crate) fn add(&self, rejection: Error) {
         if rejection.message.ends_with(UPGRADE_FIRST) {
-            let mut reason = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut reason = self.0.lock();
             *reason = Some(rejection.message);
         }
     }
 
     /// Returns the error to report at the deadline.
     pub(crate) fn into_error(self) -> Error {
-        let reason = self.0.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let reason = self.0.into_inner();
         let text = reason.as_deref();
         Error::new(
             ErrorCode::Unavailable,

@@ -1,10 +1,11 @@
 //! The request rate quotas of accounts. A request above the rate waits for its turn, because a client
 //! that is rejected at once would only send more.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_core::ids::{AccountId, MonotonicMs};
+use parking_lot::Mutex;
 
 use crate::rules::rate::{Nanos, Rate};
 use crate::sharded::ShardedMap;
@@ -30,7 +31,7 @@ impl RequestRates {
         let (rate, now) = (Rate::new(per_second.into(), 1_000)?, now.0 * 1_000_000);
         let units = (body_bytes.div_ceil(UNIT_BYTES) as u64).clamp(1, per_second.into());
         let state = self.0.get_or_insert_with(account, Arc::default);
-        let mut full_at = state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut full_at = state.lock();
         let exceeded = rate.take(*full_at, now, units).err();
         let delay = Duration::from_nanos(exceeded.map_or(0, |exceeded| exceeded.wait));
         if delay > DELAY_MAX {

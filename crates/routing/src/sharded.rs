@@ -5,9 +5,10 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::hash::{BuildHasher, Hash, RandomState};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 
 /// The number of shards. It is large enough that a change copies little at 100,000 keys, and small
 /// enough that an empty map is small.
@@ -59,7 +60,7 @@ impl<K: Clone + Eq + Hash, V: Clone> ShardedMap<K, V> {
     /// Calls `change` on a copy of the shard of `key`, and swaps the copy in.
     pub(crate) fn update<R>(&self, key: &K, change: impl FnOnce(&mut HashMap<K, V>) -> R) -> R {
         let shard = &self.shards[self.index(key)];
-        let _writing = shard.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = shard.writing.lock();
         let mut copy = HashMap::clone(&shard.map.load());
         let result = change(&mut copy);
         shard.map.store(Arc::new(copy));
@@ -102,7 +103,7 @@ impl<K: Clone + Eq + Hash, V: Clone> ShardedMap<K, V> {
     /// Keeps the entries for which `keep` returns true. Shards that lose nothing are not copied.
     pub(crate) fn retain(&self, mut keep: impl FnMut(&K, &V) -> bool) {
         for shard in &self.shards {
-            let _writing = shard.writing.lock().unwrap_or_else(PoisonError::into_inner);
+            let _writing = shard.writing.lock();
             let old = shard.map.load();
             let retained: HashMap<K, V> = old
                 .iter()

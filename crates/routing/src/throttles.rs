@@ -1,10 +1,11 @@
 //! Counts the invocations that a gateway rejects, by account, function and reason.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use hearth_core::ids::VersionKey;
 use hearth_node::top_metrics::{Aggregation, TopMetric};
+use parking_lot::Mutex;
 
 use crate::invoke::InvokeError;
 use crate::sharded::ShardedMap;
@@ -103,7 +104,7 @@ impl Throttles {
     pub(crate) fn record(&self, version: &VersionKey, error: &InvokeError) {
         if let Some(reason) = reason(error) {
             let counts = self.pending.get_or_insert_with(version, Counts::default);
-            let mut counts = counts.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut counts = counts.lock();
             if let Some(count) = counts.get_mut(reason) {
                 *count += 1.0;
             } else {
@@ -116,7 +117,7 @@ impl Throttles {
     pub(crate) fn publish(&self, now_ms: u64) {
         let mut samples = Vec::new();
         self.pending.retain(|version, counts| {
-            let mut counts = counts.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut counts = counts.lock();
             let is_active = !counts.is_empty();
             for (reason, count) in std::mem::take(&mut *counts) {
                 let account = version.account.as_str().to_owned();

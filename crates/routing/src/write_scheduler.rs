@@ -2,11 +2,12 @@
 //! other accounts' writes pass them. The rule is in `crate::rules::write_window`.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use hearth_core::ids::AccountId;
 use hearth_node::clock::SharedClock;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::rules::write_window::{WAIT_MAX_US, WriteWindow};
@@ -62,7 +63,7 @@ impl WriteScheduler {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Waits until a write may be sent.

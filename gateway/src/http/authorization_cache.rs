@@ -5,10 +5,11 @@
 //! delays a revocation.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use hearth_kit::{Caller, Identity};
 use hearth_routing::{FunctionKey, FunctionRecord};
+use parking_lot::{Mutex, MutexGuard};
 
 /// The number of cache slots. Each slot has its own lock, and holds the latest entry that hashes to
 /// it.
@@ -94,6 +95,6 @@ impl AuthorizationCache {
             id.hash(&mut hasher);
         }
         let index = usize::try_from(hasher.finish() % SLOTS as u64).unwrap_or_default();
-        self.0[index].lock().unwrap_or_else(PoisonError::into_inner)
+        self.0[index].lock()
     }
 }

@@ -3,13 +3,14 @@
 //! connection: if the client stops reading a response, or sends no request for a long time.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use hearth_core::ids::MonotonicMs;
 use hearth_core::limits::TIMEOUT_MAX_S;
 use hearth_node::clock::SharedClock;
 use hearth_routing::Budget;
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::gauge::Gauge;
 
 /// How many times a connection is checked for timeouts within the duration of its shortest timeout.
@@ -78,7 +79,7 @@ impl ActivityProbe {
     /// Returns the activity and its start. `None`: the connection has become a WebSocket.
     pub(super) fn read(&self) -> Option<(Activity, MonotonicMs)> {
         let table = self.0.upgrade()?;
-        let table = table.lock().unwrap_or_else(PoisonError::into_inner);
+        let table = table.lock();
         Some(table.activity())
     }
 }
@@ -183,7 +184,7 @@ impl ExchangeTracker {
     fn table(&self) -> MutexGuard<'_, ExchangeTable> {
         // A poisoned lock is safe to use, because no operation leaves the exchange table partly
         // updated.
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// Starts an exchange for a new request.
@@ -209,7 +210,7 @@ impl ExchangeTracker {
         let table = Arc::downgrade(&self.table);
         move || {
             let table = table.upgrade();
-            table.is_some_and(|table| table.lock().is_ok_and(|table| table.open.is_empty()))
+            table.is_some_and(|table| table.lock().open.is_empty())
         }
     }
 

@@ -5,13 +5,14 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use hearth_kit::RawRequestHead;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
@@ -58,7 +59,7 @@ impl RequestProgress {
     }
 
     fn head(&self) -> MutexGuard<'_, Vec<u8>> {
-        self.0.head.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.head.lock()
     }
 
     fn keep(&self, bytes: &[u8]) {

@@ -1,11 +1,12 @@
 //! Tests of the audit log's lines, as a subscriber receives them.
 
 use std::fmt::{Debug, Write as _};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hearth_proto::v1 as pb;
+use parking_lot::Mutex;
 use pb::functions_client::FunctionsClient;
 use tonic::transport::Endpoint;
 use tracing::field::{Field, Visit};
@@ -37,7 +38,7 @@ impl CapturedLines {
         let found = async {
             loop {
                 let line = {
-                    let lines = self.0.lock().unwrap();
+                    let lines = self.0.lock();
                     lines.iter().find(|line| line.contains(&named)).cloned()
                 };
                 match line {
@@ -71,7 +72,7 @@ impl Subscriber for CapturedLines {
     fn event(&self, event: &Event<'_>) {
         let mut text = LineVisitor(String::new());
         event.record(&mut text);
-        self.0.lock().unwrap().push(text.0);
+        self.0.lock().push(text.0);
     }
     fn enter(&self, _: &Id) {}
     fn exit(&self, _: &Id) {}

@@ -4,9 +4,9 @@ mod catalog;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU32};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,6 +24,7 @@ use http::Request as HttpRequest;
 use http_body_util::{BodyExt, Full};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
+use parking_lot::Mutex;
 use pb::blobs_server::{Blobs, BlobsServer};
 use pb::catalog_server::CatalogServer;
 use pb::control_server::{Control, ControlServer};
@@ -88,7 +89,7 @@ impl FakeController {
     }
 
     fn execute(&self, request: ControlRequest) -> Result<ControlReply, Error> {
-        let mut functions = self.functions.lock().unwrap();
+        let mut functions = self.functions.lock();
         match request {
             ControlRequest::CreateFunction {
                 name,
@@ -179,10 +180,10 @@ impl Control for SharedController {
                 | ControlRequest::QueryDocuments { .. }
         );
         let call = call.into_inner();
-        let known = self.0.once.lock().unwrap().get(&call.token).cloned();
+        let known = self.0.once.lock().get(&call.token).cloned();
         let response = known.unwrap_or_else(|| self.0.execute(request));
         if !call.token.is_empty() {
-            let mut once = self.0.once.lock().unwrap();
+            let mut once = self.0.once.lock();
             once.insert(call.token, response.clone());
         }
         let lost = &self.0.lost_responses;
@@ -246,7 +247,7 @@ impl Blobs for SharedController {
                 pb::put_blob_request::Part::Chunk(chunk) => content.extend_from_slice(&chunk),
             }
         }
-        self.0.blobs.lock().unwrap().insert(digest, content.into());
+        self.0.blobs.lock().insert(digest, content.into());
         Ok(Response::new(pb::PutBlobReply {}))
     }
 
@@ -258,7 +259,6 @@ impl Blobs for SharedController {
             .0
             .blobs
             .lock()
-            .unwrap()
             .get(&request.get_ref().sha256[..])
             .cloned();
         let data = found.ok_or_else(|| Status::not_found("no such blob"))?;

@@ -2,7 +2,7 @@
 //! dropped with a reason, once nothing is pending. Each source runs on the in-memory platform with
 //! fake targets, with extreme payloads, and with each platform call failing in turn.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,6 +13,7 @@ use hearth_kit::consumer::ConsumerMetrics;
 use hearth_kit::{Context, Error, InMemoryPlatform, SerializedOutput, Service};
 use hearth_s3events::TrackedRequest;
 use http::{Method, Request, Response};
+use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
 const QUEUE: &str = "arn:aws:sqs:us-east-1:123456789012:q";
@@ -54,7 +55,7 @@ struct Targets {
 
 impl Targets {
     fn record(&self, is_dead_letter: bool) {
-        self.received.lock().unwrap()[usize::from(is_dead_letter)] += 1;
+        self.received.lock()[usize::from(is_dead_letter)] += 1;
     }
 
     fn respond(&self, input: &Value) -> Result<Value, Error> {
@@ -328,7 +329,7 @@ impl Scenario {
     /// Returns the number of messages so far, in the order of [`Expected`]. Deliveries and dead
     /// letters are counted where they arrive.
     fn totals(&self) -> [u64; 4] {
-        let [delivered, dead_letters] = *self.targets.received.lock().unwrap();
+        let [delivered, dead_letters] = *self.targets.received.lock();
         assert_eq!(self.reported("dead_lettered"), dead_letters);
         [
             delivered,

@@ -41,7 +41,7 @@ async fn cold_start_gets_permits_then_a_sandbox_and_binds_late() {
     let responses = futures::future::join_all((0..4).map(|_| cluster.invoke("echo", "1"))).await;
     assert!(responses.iter().all(|response| response.status == 200));
     assert!(cluster.controller.capacity_requests.load(SeqCst) >= 1);
-    let seen = cluster.worker(0).seen.lock().unwrap();
+    let seen = cluster.worker(0).seen.lock();
     let started: u32 = seen.starts.iter().sum();
     assert!((1..=4).contains(&started), "{seen:?}");
 }
@@ -108,7 +108,7 @@ async fn an_invocation_that_was_taken_by_a_worker_that_died_is_not_repeated() {
         (response.status, response.header("x-amzn-errortype")),
         (500, "ServiceException")
     );
-    assert_eq!(cluster.worker(0).seen.lock().unwrap().invokes, 1);
+    assert_eq!(cluster.worker(0).seen.lock().invokes, 1);
 }
 
 #[tokio::test]
@@ -121,7 +121,7 @@ async fn invocations_not_begun_by_a_draining_worker_run_elsewhere() {
     for _ in 0..4 {
         assert_eq!(cluster.invoke("leaves", "1").await.status, 200);
     }
-    assert!(cluster.worker(0).seen.lock().unwrap().invokes >= 1);
+    assert!(cluster.worker(0).seen.lock().invokes >= 1);
 }
 
 #[tokio::test]
@@ -134,14 +134,14 @@ async fn large_payloads_go_in_pieces_both_ways() {
     );
     assert_eq!((large.status, large.body.len()), (200, payload.len()));
     assert_eq!(small.status, 200);
-    assert_eq!(cluster.worker(0).seen.lock().unwrap().largest_piece, 65_536);
+    assert_eq!(cluster.worker(0).seen.lock().largest_piece, 65_536);
 }
 
 #[tokio::test]
 async fn a_caller_that_goes_away_cancels_its_invocation() {
     let cluster = cluster(&["holds"], vec![worker(9, &[("holds", 1)])], Some(9)).await;
     let handed_over = async {
-        while cluster.worker(0).seen.lock().unwrap().invokes == 0 {
+        while cluster.worker(0).seen.lock().invokes == 0 {
             tokio::task::yield_now().await;
         }
     };
@@ -150,7 +150,7 @@ async fn a_caller_that_goes_away_cancels_its_invocation() {
         () = handed_over => {}
     }
     let cancelled = async {
-        while cluster.worker(0).seen.lock().unwrap().cancels == 0 {
+        while cluster.worker(0).seen.lock().cancels == 0 {
             tokio::task::yield_now().await;
         }
     };
@@ -187,7 +187,7 @@ async fn a_function_that_was_updated_is_invoked_though_the_catalog_does_not_say_
     .await;
     let updated = crate::testing::function("echo", 2);
     let functions = &cluster.controller.functions;
-    functions.lock().unwrap().insert("echo".into(), updated);
+    functions.lock().insert("echo".into(), updated);
     assert_eq!(cluster.invoke("echo", "1").await.status, 200);
 }
 
@@ -220,14 +220,7 @@ async fn requests_in_flight_end_before_the_gateway_does() {
     // The invocation waits for a sandbox, which is ready only after the shutdown of the gateway has
     // started.
     let waiting = async {
-        while controller.workers[0]
-            .0
-            .seen
-            .lock()
-            .unwrap()
-            .starts
-            .is_empty()
-        {
+        while controller.workers[0].0.seen.lock().starts.is_empty() {
             tokio::task::yield_now().await;
         }
         controller.workers[0].0.set_idle("echo").await;

@@ -60,7 +60,7 @@ impl FunctionLogs for FakeLogs {
             ..Default::default()
         };
         let streams = named.map(summary).collect();
-        self.0.seen.lock().unwrap().prefixes.push(prefix);
+        self.0.seen.lock().prefixes.push(prefix);
         Ok(one(pb::LogStreamsPart { streams }))
     }
 
@@ -193,8 +193,5 @@ async fn workers_are_asked_once_for_all_streams_that_a_filter_names() {
         let response = cluster.send_with("POST", "/", input, &headers, SECRET);
         assert_eq!(response.await.status, status);
     }
-    assert_eq!(
-        cluster.worker(0).seen.lock().unwrap().prefixes,
-        ["a/", "a/"]
-    );
+    assert_eq!(cluster.worker(0).seen.lock().prefixes, ["a/", "a/"]);
 }

@@ -45,11 +45,11 @@ async fn an_unread_code_download_delays_only_other_downloads() {
     let digest = Digest(sha2::Sha256::digest(&code).into());
     let controller = &cluster.controller;
     {
-        let mut functions = controller.functions.lock().unwrap();
+        let mut functions = controller.functions.lock();
         functions.get_mut("echo").unwrap().latest.code.digest = digest;
     }
     let stored = (digest.0.to_vec(), code);
-    controller.blobs.lock().unwrap().extend([stored]);
+    controller.blobs.lock().extend([stored]);
     let found = cluster.send("GET", "/2015-03-31/functions/echo", "").await;
     let document = found.json();
     let link = document["Code"]["Location"].as_str().unwrap();
@@ -113,7 +113,7 @@ async fn a_request_without_a_body_needs_memory_too() {
     })
     .await;
     {
-        let mut functions = cluster.controller.functions.lock().unwrap();
+        let mut functions = cluster.controller.functions.lock();
         let config = &mut functions.get_mut("echo").unwrap().latest.config;
         config.description = "x".repeat(2 << 20);
     }

@@ -21,7 +21,7 @@ async fn pair(function: &'static str) -> Cluster {
     let cluster = cluster(&[function], workers, Some(9)).await;
     // Both streams must be open and have sent their heartbeats.
     for index in [0, 1] {
-        while cluster.worker(index).seen.lock().unwrap().invokes == 0 {
+        while cluster.worker(index).seen.lock().invokes == 0 {
             // These are more invocations than one worker has sandboxes. Of two equal workers
             // `pick_warm` picks the one with the lower id, so sequential invocations might never
             // reach the second worker.
@@ -82,13 +82,13 @@ async fn a_worker_that_goes_on_gets_invocations_again() {
     assert!(responses.iter().all(|response| response.status == 200));
     let back = async {
         loop {
-            let before = cluster.worker(0).seen.lock().unwrap().invokes;
+            let before = cluster.worker(0).seen.lock().invokes;
             // Sequential invocations would all go to the worker with the most free sandboxes.
             let several = (0..8).map(|_| cluster.invoke("echo", "1"));
             for response in futures::future::join_all(several).await {
                 assert_eq!(response.status, 200);
             }
-            if cluster.worker(0).seen.lock().unwrap().invokes > before + 1 {
+            if cluster.worker(0).seen.lock().invokes > before + 1 {
                 return;
             }
         }
@@ -111,7 +111,7 @@ async fn invocations_taken_by_a_stopped_worker_are_not_repeated() {
         waiting.await.is_err(),
         "its outcome is the first worker's to tell"
     );
-    assert_eq!(cluster.worker(1).seen.lock().unwrap().invokes, 0);
+    assert_eq!(cluster.worker(1).seen.lock().invokes, 0);
 }
 
 #[tokio::test]
@@ -150,13 +150,13 @@ async fn starts_are_for_others_while_a_disk_stalls() {
     let stalled = cluster.worker(0);
     // The worker with more free sandboxes gets the invocation, once it is connected.
     for (index, function) in [(0, "left"), (1, "right")] {
-        while cluster.worker(index).seen.lock().unwrap().invokes == 0 {
+        while cluster.worker(index).seen.lock().invokes == 0 {
             assert_eq!(cluster.invoke(function, "1").await.status, 200);
         }
     }
     let starts = || {
         let of = |index| -> u32 {
-            let seen = cluster.worker(index).seen.lock().unwrap();
+            let seen = cluster.worker(index).seen.lock();
             seen.starts.iter().sum()
         };
         (of(0), of(1))
@@ -179,9 +179,9 @@ async fn starts_are_for_others_while_a_disk_stalls() {
     // Report the disk as healthy, then invoke on this worker. Its response arrives after the
     // report, so the gateway knows that the worker is healthy before the next sandbox start.
     stalled.report_disk(false).await;
-    let before = stalled.seen.lock().unwrap().invokes;
+    let before = stalled.seen.lock().invokes;
     assert_eq!(cluster.invoke("left", "1").await.status, 200);
-    assert_eq!(stalled.seen.lock().unwrap().invokes, before + 1);
+    assert_eq!(stalled.seen.lock().invokes, before + 1);
     assert_eq!(cluster.invoke("cold-3", "1").await.status, 200);
     assert_eq!(starts(), (2, 2));
 }

@@ -51,7 +51,7 @@ async fn with_url(name: &'static str, memory_mib: u64) -> (Cluster, String) {
     };
     open.attached.urls.insert(LATEST, url);
     {
-        let mut functions = cluster.controller.functions.lock().unwrap();
+        let mut functions = cluster.controller.functions.lock();
         functions.insert(name.to_owned(), open);
     }
     // A dry run makes the gateway look up the new function, so that it learns the function's URL.
@@ -131,7 +131,7 @@ async fn memory_is_counted_for_the_event_and_not_for_the_body() {
     let body = Full::new(Bytes::from(vec![1; 300 << 10]));
     let mut held = std::pin::pin!(cluster.request(request.body(body).unwrap()));
     let handed_over = async {
-        while cluster.worker(0).seen.lock().unwrap().invokes == 0 {
+        while cluster.worker(0).seen.lock().invokes == 0 {
             tokio::task::yield_now().await;
         }
     };

@@ -155,7 +155,6 @@ async fn functions_the_catalog_lacks_are_asked_for_once() {
         .controller
         .functions
         .lock()
-        .unwrap()
         .insert("late".into(), late);
     let found = async { while cluster.invoke("late", "1").await.status != 200 {} };
     tokio::time::timeout(Duration::from_secs(20), found)
@@ -173,7 +172,7 @@ async fn a_function_that_became_active_elsewhere_is_invocable() {
         state: State::Pending,
         ..function("f", 1)
     };
-    functions.lock().unwrap().insert("f".into(), pending);
+    functions.lock().insert("f".into(), pending);
     let path = "/2015-03-31/functions/f";
     assert_eq!(cluster.send("GET", path, "").await.status, 200);
     let clock = hearth_node::NodeEnv::system().clock;
@@ -184,7 +183,7 @@ async fn a_function_that_became_active_elsewhere_is_invocable() {
     // Two lookups are at least 50 ms apart, however often the function is invoked.
     assert!(clock.monotonic_ms() - began >= 100);
     let active = function("f", 1);
-    functions.lock().unwrap().insert("f".into(), active);
+    functions.lock().insert("f".into(), active);
     assert_eq!(dry_run(&cluster, "f").await.status, 204);
 }
 
@@ -204,7 +203,7 @@ async fn a_function_that_was_deleted_here_and_made_elsewhere_is_found() {
     assert_eq!(cluster.send("DELETE", path, "").await.status, 204);
     let again = function("f", 2);
     let functions = &cluster.controller.functions;
-    functions.lock().unwrap().insert("f".into(), again);
+    functions.lock().insert("f".into(), again);
     assert_eq!(dry_run(&cluster, "f").await.status, 204);
 }
 
@@ -421,7 +420,7 @@ async fn truncated_bodies_are_not_invocations() {
         response.is_empty() || response.starts_with("HTTP/1.1 400"),
         "{response}"
     );
-    assert_eq!(cluster.worker(0).seen.lock().unwrap().invokes, 0);
+    assert_eq!(cluster.worker(0).seen.lock().invokes, 0);
 }
 
 #[tokio::test]
@@ -436,7 +435,7 @@ async fn a_flood_is_rejected_at_the_door() {
     let other = async {
         // Wait until the worker is asked to start a sandbox, which shows that the first request
         // holds its in-flight slot.
-        while cluster.worker(0).seen.lock().unwrap().starts.is_empty() {
+        while cluster.worker(0).seen.lock().starts.is_empty() {
             tokio::task::yield_now().await;
         }
         let rejected = cluster.invoke("f", "1").await;
@@ -467,7 +466,7 @@ async fn a_policy_lets_others_read_a_function_that_was_not_pushed_yet() {
     let policy = Policy::parse(&text, arn).unwrap();
     late.attached.policies.insert(LATEST, policy);
     let functions = &cluster.controller.functions;
-    functions.lock().unwrap().insert("late".into(), late);
+    functions.lock().insert("late".into(), late);
     let addr = cluster.gateway.addr;
     let url = format!("http://{addr}/2015-03-31/functions/{arn}/configuration");
     let signed = "AWS4-HMAC-SHA256 Credential=222222222222/x";

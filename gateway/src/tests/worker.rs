@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 use std::ops::AddAssign;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -13,6 +13,7 @@ use hearth_link::{Acceptor, IncomingFrames, LinkListener, WorkerLink};
 use hearth_node::NodeEnv;
 use hearth_node::grpc::{self, ClusterIdentity, ServerOptions};
 use hearth_proto::internal::v1 as pb;
+use parking_lot::Mutex;
 use pb::function_logs_server::FunctionLogsServer;
 use pb::gateway_frame::Frame as In;
 use pb::worker_frame::Frame as Out;
@@ -74,12 +75,12 @@ type Sender = mpsc::Sender<Option<pb::WorkerFrame>>;
 
 /// Adds to a function's counter.
 fn add<N: AddAssign + Default>(counts: &Mutex<HashMap<String, N>>, function: String, more: N) {
-    *counts.lock().unwrap().entry(function).or_default() += more;
+    *counts.lock().entry(function).or_default() += more;
 }
 
 /// Returns a function's counter.
 fn get<N: Copy + Default>(counts: &Mutex<HashMap<String, N>>, function: &str) -> N {
-    let counts = counts.lock().unwrap();
+    let counts = counts.lock();
     counts.get(function).copied().unwrap_or_default()
 }
 
@@ -127,8 +128,8 @@ impl FakeWorker {
     }
 
     pub(crate) fn load(&self) -> pb::Load {
-        let idle = self.counts.idle.lock().unwrap();
-        let starting = self.counts.starting.lock().unwrap();
+        let idle = self.counts.idle.lock();
+        let starting = self.counts.starting.lock();
         pb::Load {
             incarnation: 1,
             free_memory_mib: 8_192,
@@ -155,7 +156,7 @@ impl FakeWorker {
                     account: ACCOUNT.into(),
                     function: String::new(),
                 }),
-                ceiling: *self.permits.lock().unwrap(),
+                ceiling: *self.permits.lock(),
                 in_flight: 0,
                 sequence: 1,
                 admitted: 0,
@@ -166,7 +167,7 @@ impl FakeWorker {
 
     /// Grants permits and reports them.
     pub(crate) async fn grant(&self, permits: u32) {
-        *self.permits.lock().unwrap() = permits;
+        *self.permits.lock() = permits;
         self.report_load().await;
     }
 
@@ -175,7 +176,7 @@ impl FakeWorker {
     }
 
     async fn on_invoke(&self, out: &Sender, invoke: pb::Invoke, payload: Bytes) -> bool {
-        self.seen.lock().unwrap().invokes += 1;
+        self.seen.lock().invokes += 1;
         let id = invoke.id;
         let function = invoke.version.unwrap_or_default().function;
         if self.heartbeats && function != "leaves" {
@@ -279,7 +280,7 @@ async fn send(out: &Sender, frame: Out) {
 
 fn serve_link(worker: Arc<FakeWorker>, link: WorkerLink) {
     let (out, queue) = mpsc::channel::<Option<pb::WorkerFrame>>(1_024);
-    worker.outs.lock().unwrap().push(out.clone());
+    worker.outs.lock().push(out.clone());
     let outgoing = stream::unfold(queue, |mut queue| async move {
         let frame = match tokio::time::timeout(Duration::from_millis(250), queue.recv()).await {
             Ok(frame) => frame.flatten()?,
@@ -334,7 +335,7 @@ async fn run(worker: Arc<FakeWorker>, out: Sender, frames: &mut IncomingFrames<p
                 chunk.last.then_some(chunk.id)
             }
             In::Cancel(_) => {
-                worker.seen.lock().unwrap().cancels += 1;
+                worker.seen.lock().cancels += 1;
                 None
             }
             In::Start(start) if start.version.as_ref().unwrap().generation < worker.generation => {
@@ -342,7 +343,7 @@ async fn run(worker: Arc<FakeWorker>, out: Sender, frames: &mut IncomingFrames<p
                 None
             }
             In::Start(start) => {
-                worker.seen.lock().unwrap().starts.push(start.count);
+                worker.seen.lock().starts.push(start.count);
                 if worker.starts_work {
                     let name = start.version.unwrap().function;
                     let (ready, hanging) = if worker.starts_hang.load(SeqCst) {
@@ -361,7 +362,7 @@ async fn run(worker: Arc<FakeWorker>, out: Sender, frames: &mut IncomingFrames<p
             let (invoke, payload) = partial.remove(&id).unwrap();
             if !worker.on_invoke(&out, invoke, payload.freeze()).await {
                 let _ = out.send(None).await;
-                worker.outs.lock().unwrap().clear();
+                worker.outs.lock().clear();
                 return;
             }
         }
@@ -369,13 +370,13 @@ async fn run(worker: Arc<FakeWorker>, out: Sender, frames: &mut IncomingFrames<p
 }
 
 fn note_piece(worker: &FakeWorker, length: usize) {
-    let mut seen = worker.seen.lock().unwrap();
+    let mut seen = worker.seen.lock();
     seen.largest_piece = seen.largest_piece.max(length);
 }
 
 impl FakeWorker {
     async fn report_load(&self) {
-        let outs = self.outs.lock().unwrap().clone();
+        let outs = self.outs.lock().clone();
         for out in outs {
             send(&out, Out::Load(self.load())).await;
         }
@@ -387,8 +388,8 @@ impl FakeWorker {
         self.disk_stalls.store(stalls, SeqCst);
         if !stalls {
             self.starts_hang.store(false, SeqCst);
-            let mut idle = self.counts.idle.lock().unwrap();
-            for (function, hung) in self.counts.starting.lock().unwrap().drain() {
+            let mut idle = self.counts.idle.lock();
+            for (function, hung) in self.counts.starting.lock().drain() {
                 *idle.entry(function).or_default() += hung;
             }
         }
@@ -397,11 +398,7 @@ impl FakeWorker {
 
     /// Makes one sandbox of the function idle.
     pub(crate) async fn set_idle(&self, function: &str) {
-        self.counts
-            .idle
-            .lock()
-            .unwrap()
-            .insert(function.to_owned(), 1);
+        self.counts.idle.lock().insert(function.to_owned(), 1);
         self.report_load().await;
     }
 }

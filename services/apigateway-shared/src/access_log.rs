@@ -4,12 +4,12 @@
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/set-up-logging.html>
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hearth_core::ids::AccountId;
 use hearth_kit::requests::{LogEvent, PutLogEvents};
 use hearth_kit::{BackgroundTaskFuture, CallError, Context, Error};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
 use tracing::warn;
 
@@ -46,7 +46,7 @@ pub struct AccessLogs(Mutex<LineBuffer>);
 
 impl AccessLogs {
     fn waiting(&self) -> MutexGuard<'_, LineBuffer> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Adds a line. `destination` is the ARN of a log group of the API's account, and `stream` the

@@ -5,13 +5,13 @@
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-api-usage-plans.html>
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hearth_core::ids::AccountId;
 use hearth_kit::{
     Context, DocumentType, Error, NewDocument, StoredDocument, WatchedDocument, too_many_writers,
 };
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use time::macros::format_description;
@@ -124,7 +124,7 @@ pub(crate) struct Counts(Mutex<HashMap<CountKey, i64>>);
 
 impl Counts {
     fn all(&self) -> MutexGuard<'_, HashMap<CountKey, i64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn add(&self, key: CountKey, requests: i64) {

@@ -2,12 +2,12 @@
 //! template no longer has.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use hearth_kit::cloudformation::ResourceJob;
 use hearth_kit::{CallError, Error};
+use parking_lot::Mutex;
 use serde_json::Map;
 
 use crate::documents::{OperationKind, PhysicalResource, Resource};

@@ -1,10 +1,10 @@
 //! Computes the changes that a new definition would make to a stack, without applying them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 
 use hearth_kit::cloudformation::{ResourceType, StackInfo};
 use hearth_kit::{Context, Error, StoredDocument};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 

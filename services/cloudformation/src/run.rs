@@ -5,7 +5,6 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -14,6 +13,7 @@ use hearth_kit::cloudformation::{
     ResourceFuture, ResourceJob, ResourceType, StackInfo, reconcile_tags,
 };
 use hearth_kit::{CallError, Context, Error, NewDocument};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Map, Value};
 
 use crate::documents::{Operation, OperationKind, PhysicalResource, Resource, Stack};
@@ -121,9 +121,7 @@ impl OperationRun<'_> {
     /// Returns the resources as they are stored.
     pub(crate) fn resources(&self) -> MutexGuard<'_, BTreeMap<String, Resource>> {
         // A poisoned lock is safe to use, because no step leaves the resource map partly updated.
-        self.resources
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.resources.lock()
     }
 
     fn is_cancelled(&self) -> bool {

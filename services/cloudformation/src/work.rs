@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::{Pin, pin};
-use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use futures::stream::FuturesUnordered;
 use hearth_core::ids::AccountId;
 use hearth_kit::cloudformation::StackInfo;
 use hearth_kit::{BackgroundTaskFuture, Context, Error, StoredDocument};
+use parking_lot::Mutex;
 
 use crate::access::PRINCIPAL;
 use crate::documents::{ChangeSet, Event, OperationKind, Output, Resource, Stack, StackDefinition};

@@ -2,13 +2,13 @@
 //! waits for the log store.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use hearth_core::ids::AccountId;
 use hearth_kit::{BackgroundTaskFuture, Context};
 use hearth_logs::InputLogEvent;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tracing::debug;
 
@@ -105,7 +105,7 @@ pub struct AuditBuffer {
 
 impl AuditBuffer {
     fn queues(&self) -> MutexGuard<'_, Queues> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queues.lock()
     }
 
     /// Adds the event of a call, unless it is a data event. Returns `false` if it was dropped

@@ -1,11 +1,12 @@
 //! Tests of metrics and alarms on an in-memory platform, with fake services that record what alarms
 //! send them.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use hearth_aws_protocol::model::Model;
 use hearth_core::ids::AccountId;
 use hearth_kit::{Context, ErrorCode, InMemoryPlatform, SerializedOutput, Service, run};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::model::codes;
@@ -42,7 +43,7 @@ fn fake(name: &str, operation: &'static str, seen: &RecordedInputs) -> Service {
     let seen: &'static RecordedInputs = Box::leak(Box::new(Arc::clone(seen)));
     Service::new(model, |_, _, _| Vec::new()).on_each(&[operation], move |_, _, members| {
         Box::pin(async move {
-            seen.lock().unwrap().push(Value::Object(members.named));
+            seen.lock().push(Value::Object(members.named));
             Ok(SerializedOutput {
                 json: r#"{"FailedEntryCount": 0}"#.into(),
                 payload: None,
@@ -134,7 +135,7 @@ impl TestEnv {
 }
 
 fn taken(seen: &RecordedInputs) -> Vec<Value> {
-    std::mem::take(&mut *seen.lock().unwrap())
+    std::mem::take(&mut *seen.lock())
 }
 
 fn read(text: &Value) -> Value {

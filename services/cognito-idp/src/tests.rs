@@ -1,7 +1,7 @@
 //! Tests of the handlers on the in-memory platform, called with JSON as clients call them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -10,6 +10,7 @@ use hearth_kit::{
     Context, InMemoryPlatform, InputMembers, InvocationOutput, SerializedOutput, Service, run,
 };
 use http::{Request, Response};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::apps;
@@ -38,7 +39,7 @@ fn logs(lines: &LoggedLines) -> Service {
     service.on_each(&["PutLogEvents"], move |_, _, members| {
         Box::pin(async move {
             let line = members.named["logEvents"][0]["message"].as_str();
-            lines.lock().unwrap().push(line.unwrap().to_owned());
+            lines.lock().push(line.unwrap().to_owned());
             Ok(SerializedOutput::default())
         })
     })
@@ -115,7 +116,7 @@ impl TestPool {
 
     /// Returns the code in the last message.
     fn code(&self) -> String {
-        let lines = self.lines.lock().unwrap();
+        let lines = self.lines.lock();
         let line: Value = serde_json::from_str(lines.last().unwrap()).unwrap();
         let digits = text(&line["message"]);
         digits.chars().filter(char::is_ascii_digit).collect()

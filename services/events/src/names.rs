@@ -164,9 +164,10 @@ pub(crate) fn resource(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     use hearth_kit::{Caller, InMemoryPlatform, Permissions, run};
+    use parking_lot::Mutex;
     use serde_json::json;
 
     use super::*;
@@ -178,9 +179,7 @@ mod tests {
         let seen = Arc::clone(&request);
         let evaluator = move |question: &hearth_kit::AccessQuery<'_>| {
             let (action, resource) = (question.action.to_owned(), question.resource.to_owned());
-            seen.lock()
-                .unwrap()
-                .push((action, resource, question.is_own));
+            seen.lock().push((action, resource, question.is_own));
             Ok(())
         };
         let cx = Context {
@@ -240,7 +239,7 @@ mod tests {
             let members = members.as_object().unwrap().clone().into();
             let known = service.model.operation(operation).unwrap();
             run(service.authorize(&cx, known, &members)).unwrap();
-            let question = request.lock().unwrap().pop();
+            let question = request.lock().pop();
             let expected = (format!("events:{operation}"), resource, is_own);
             assert_eq!(question, Some(expected), "{members:?}");
         }

@@ -1,12 +1,13 @@
 //! Tests of the operations on an in-memory platform, with fake target services that record what
 //! they receive.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_aws_protocol::model::Model;
 use hearth_kit::{Context, Error, ErrorCode, InMemoryPlatform, SerializedOutput, Service, run};
 use http::{Request, Response};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::model::codes;
@@ -48,7 +49,7 @@ fn fake(name: &str, operations: &'static [&'static str], seen: &RecordedInputs) 
             if text.contains("busy") && !text.contains("RULE_ARN") {
                 return Err(Error::service_unavailable("It is busy."));
             }
-            seen.lock().unwrap().push(input);
+            seen.lock().push(input);
             Ok(SerializedOutput {
                 json: r#"{"MessageId": "m"}"#.into(),
                 payload: None,
@@ -78,7 +79,7 @@ impl TestEnv {
         ];
         let requests = Arc::clone(&web);
         let memory = InMemoryPlatform::serving(NOW_MS, services, move |_, request| {
-            requests.lock().unwrap().push(request);
+            requests.lock().push(request);
             Response::new(Bytes::from_static(br#"{"access_token": "t0ken"}"#))
         });
         Self {
@@ -130,7 +131,7 @@ impl TestEnv {
 }
 
 fn taken(seen: &RecordedInputs) -> Vec<Value> {
-    std::mem::take(&mut *seen.lock().unwrap())
+    std::mem::take(&mut *seen.lock())
 }
 
 #[test]
@@ -234,7 +235,7 @@ fn an_event_that_cannot_be_delivered_ends_in_the_dead_letter_queue() {
     assert_eq!(attribute(&letters[0], "RETRY_ATTEMPTS"), None);
     world.put("default", &json!({"to": "b"}));
     for letters in [0, 0, 1] {
-        assert_eq!(world.queue.lock().unwrap().len(), letters);
+        assert_eq!(world.queue.lock().len(), letters);
         world.memory.advance(60_000);
         world.deliver();
     }
@@ -251,7 +252,7 @@ fn a_rule_fires_by_the_clock_and_each_time_once() {
     world.ok("PutRule", rule);
     let targets = json!({"Rule": "tick", "Targets": [{"Id": "1", "Arn": FUNCTION}]});
     world.ok("PutTargets", targets);
-    let count = || world.function.lock().unwrap().len();
+    let count = || world.function.lock().len();
     for (minutes, expected) in [(4, 0), (1, 1), (4, 1), (1, 2), (15, 5)] {
         world.memory.advance(minutes * 60_000);
         // Rebuild the timers twice, as two gateways would. That must not duplicate ticks.
@@ -374,7 +375,7 @@ fn an_api_destination_gets_the_event_with_the_credentials_of_its_connection() {
     world.rule("default", "r", &json!({"source": ["shop"]}), target);
     world.put("default", &json!({"id": "7/8"}));
     world.deliver();
-    let request = world.web.lock().unwrap().remove(0);
+    let request = world.web.lock().remove(0);
     assert_eq!(request.method(), "PUT");
     assert_eq!(request.uri(), "https://example.com/orders/7%2F8?q=a%20b");
     assert_eq!(request.headers()["authorization"], "Basic dXNlcjpwYXNz");

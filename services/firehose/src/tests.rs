@@ -1,7 +1,7 @@
 //! Tests of delivery streams on an in-memory platform, with a fake function and S3 server that
 //! record what they receive.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,6 +12,7 @@ use hearth_core::messages::Target;
 use hearth_core::store::Key;
 use hearth_kit::{Context, InMemoryPlatform, SerializedOutput, Service, run};
 use http::Response;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
@@ -73,7 +74,7 @@ impl TestEnv {
         let memory = InMemoryPlatform::serving(1_700_000_000_000, services, move |_, request| {
             let (parts, body) = request.into_parts();
             let path = parts.uri.path().to_owned();
-            seen.lock().unwrap().push((path, body));
+            seen.lock().push((path, body));
             Response::new(Bytes::new())
         });
         Self {
@@ -116,7 +117,7 @@ impl TestEnv {
     fn after(&self, seconds: u64) -> Vec<(String, Bytes)> {
         self.memory.advance(seconds * 1_000);
         block_on(self.memory.run_deliveries(self.cx.account()));
-        std::mem::take(&mut *self.objects.lock().unwrap())
+        std::mem::take(&mut *self.objects.lock())
     }
 }
 

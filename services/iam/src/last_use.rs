@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hearth_aws_protocol::ApiError;
@@ -16,6 +15,7 @@ use hearth_kit::{
     BackgroundTaskFuture, Context, DocumentType, NewDocument, PeriodicTaskFuture, Tags,
     too_many_writers,
 };
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tracing::debug;
 
@@ -65,7 +65,7 @@ impl Default for LastUseTracker {
 
 impl LastUseTracker {
     fn pending(&self) -> MutexGuard<'_, BTreeMap<(AccountId, String), PendingUse>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 
     /// Notes that an access key or a role was used for a service.

@@ -1,7 +1,6 @@
 //! The sources of an archive: the request itself, or a bucket of the configured S3. `code` checks
 //! the archive.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -139,11 +138,7 @@ pub(super) async fn keep(cx: &Context, zip: Bytes, is_stored: bool) -> Result<Co
 /// Counts the code that an account stores, and rejects the request if the account has stored too
 /// much within an hour. Otherwise the controllers' disks could fill with code that no quota counts.
 fn count(cx: &Context, bytes: u64) -> Result<(), ApiError> {
-    let mut uploads = lambda(cx)
-        .code
-        .uploads
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut uploads = lambda(cx).code.uploads.lock();
     let counted = uploads.take(cx.account(), bytes, lambda(cx).now());
     counted.map_err(|retry_after_s| {
         let account = cx.account().as_str();

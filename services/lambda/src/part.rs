@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use hearth_core::ids::MonotonicMs;
 use hearth_kit::Context;
@@ -10,6 +10,7 @@ use hearth_node::NodeEnv;
 use hearth_node::slots::Slots;
 use hearth_oci_registry::{Registry, RegistryOptions};
 use hearth_routing::{BlobClient, ControllerClient, FunctionContext};
+use parking_lot::Mutex;
 
 use crate::events::EventRunner;
 use crate::links::CodeUrlSigner;

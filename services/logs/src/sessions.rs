@@ -3,9 +3,10 @@
 //! sessions beyond that limit get no events from it.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use hearth_core::ids::AccountId;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The maximum number of sessions of one account. This is Hearth's own limit: a quarter of the
 /// sessions that a worker serves.
@@ -24,7 +25,7 @@ pub(super) struct SessionSlot {
 
 impl SessionCounts {
     fn counts(&self) -> MutexGuard<'_, HashMap<AccountId, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Starts a session. Returns `None` if the account has the maximum number.

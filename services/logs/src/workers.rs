@@ -5,7 +5,7 @@
 //! fails.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _, join, join_all};
@@ -17,6 +17,7 @@ use hearth_node::grpc::ClusterChannel;
 use hearth_node::slots::{Slot, Slots};
 use hearth_proto::internal::v1 as pb;
 use hearth_routing::{ControllerClient, Dialer, DrainHandle, Invoker, MESSAGE_MAX_BYTES};
+use parking_lot::Mutex;
 use pb::function_logs_client::FunctionLogsClient;
 use pb::segment_store_client::SegmentStoreClient;
 use tonic::{Response, Status, Streaming};
@@ -219,7 +220,7 @@ impl LogReaders {
     /// Returns the channels to the connected workers.
     pub fn channels(&self) -> Vec<(NodeId, ClusterChannel)> {
         let workers = self.invoker.addresses();
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         let known: BTreeSet<NodeId> = workers.iter().map(|(id, _)| *id).collect();
         channels.retain(|id, _| known.contains(id));
         let mut found = Vec::new();

@@ -2,13 +2,14 @@
 
 mod conservation;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_aws_protocol::model::Model;
 use hearth_kit::{Context, Error, InMemoryPlatform, SerializedOutput, Service, run};
 use hearth_lambda::mapping::{Pipe, queue};
 use http::Response;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::model::codes;
@@ -99,7 +100,7 @@ fn fake(name: &str, operation: &'static str, seen: &RecordedCalls) -> Service {
                 json!({"FailedEntryCount": 0, "Failed": bad.map(|one| json!({"Id": one["Id"]})).collect::<Value>()})
             }
         };
-        seen.lock().unwrap().push(input);
+        seen.lock().push(input);
         Ok(response)
     })
 }
@@ -156,7 +157,7 @@ impl TestEnv {
         let (count, batch) = queue::events(&records).remove(0);
         let outcomes = run(crate::pass(&self.cx, &pipe, &batch)).unwrap();
         self.call("DeletePipe", json!({"Name": "p.1"})).unwrap();
-        let seen = std::mem::take(&mut *self.seen.lock().unwrap());
+        let seen = std::mem::take(&mut *self.seen.lock());
         (outcomes.retried(count).collect(), seen)
     }
 }

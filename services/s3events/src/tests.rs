@@ -1,6 +1,6 @@
 //! Tests of requests to a fake S3, with targets that record what they receive.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_aws_protocol::ErrorCode;
@@ -9,6 +9,7 @@ use hearth_core::ids::AccountId;
 use hearth_core::store::{ChangedDocument, Key};
 use hearth_kit::{Error, InMemoryPlatform, Platform as _, SerializedOutput, Service, Update, run};
 use http::{Method, Request, Response, StatusCode};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::{TrackedRequest, configure, is_configuration, policy_of, report, service};
@@ -42,7 +43,7 @@ fn target(name: &str, operation: &'static str, taken: RecordedInputs) -> Service
                 let code = ErrorCode::new("AWS.SimpleQueueService.NonExistentQueue", 400);
                 return Err(Error::new(code, "The specified queue does not exist."));
             }
-            let mut taken = taken.lock().unwrap();
+            let mut taken = taken.lock();
             if text.contains("later") && taken.iter().all(|one| one != "refused") {
                 taken.push("refused".into());
                 return Err(Error::service_unavailable("Later."));
@@ -138,7 +139,7 @@ impl TestEnv {
 
     /// Returns the events since the last call.
     fn take_events(&self) -> Vec<Value> {
-        let taken = std::mem::take(&mut *self.taken.lock().unwrap());
+        let taken = std::mem::take(&mut *self.taken.lock());
         let record = |input: Value| match input["MessageBody"].as_str() {
             Some(body) => serde_json::from_str::<Value>(body).unwrap()["Records"][0].clone(),
             None => input["Entries"][0].clone(),
@@ -257,10 +258,10 @@ fn an_event_that_a_target_does_not_take_is_delivered_later() {
     let bench = TestEnv::new();
     bench.configure(&queue("q", "ObjectCreated:*"));
     bench.send("PUT", "/b/later", "x");
-    assert_eq!(*bench.taken.lock().unwrap(), ["refused"]);
+    assert_eq!(*bench.taken.lock(), ["refused"]);
     bench.memory.advance(60_000);
     run(bench.memory.run_deliveries(&bench.account));
-    bench.taken.lock().unwrap().remove(0);
+    bench.taken.lock().remove(0);
     assert_eq!(bench.take_events()[0]["s3"]["object"]["key"], "later");
 }
 

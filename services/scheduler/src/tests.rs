@@ -1,13 +1,14 @@
 //! Tests of schedules on an in-memory platform, with a fake queue service that records what it
 //! receives.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use hearth_aws_protocol::model::Model;
 use hearth_core::ids::AccountId;
 use hearth_kit::{
     Context, Error, ErrorCode, InMemoryPlatform, SerializedOutput, Service, StoredDocument, run,
 };
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::documents::Schedule;
@@ -40,7 +41,7 @@ fn queues(seen: &RecordedInputs) -> Service {
             if input["QueueUrl"].as_str().unwrap().ends_with("/gone") {
                 return Err(Error::new(codes::RESOURCE_NOT_FOUND, "gone"));
             }
-            seen.lock().unwrap().push(input);
+            seen.lock().push(input);
             Ok(SerializedOutput {
                 json: r#"{"MessageId": "m"}"#.into(),
                 payload: None,
@@ -114,7 +115,7 @@ impl TestEnv {
             run(self.memory.run_deliveries(self.cx.account()));
             self.memory.advance(MINUTE_MS);
         }
-        let seen = std::mem::take(&mut *self.seen.lock().unwrap());
+        let seen = std::mem::take(&mut *self.seen.lock());
         let bodies = seen
             .iter()
             .map(|input| input["MessageBody"].as_str().unwrap().to_owned());
@@ -160,7 +161,7 @@ fn a_tick_waits_for_a_schedule_that_is_not_stored_yet() {
     run(ticks::enqueue_first_tick(&world.cx, "default/s", &new)).unwrap();
     let deliver = || {
         run(world.memory.run_deliveries(world.cx.account()));
-        std::mem::take(&mut *world.seen.lock().unwrap()).len()
+        std::mem::take(&mut *world.seen.lock()).len()
     };
     assert_eq!(deliver(), 1, "only the stored state has a call");
     let change = world
@@ -210,7 +211,7 @@ fn failed_calls_go_to_the_dead_letter_queue() {
     run(world.memory.run_deliveries(world.cx.account()));
     world.memory.advance(MINUTE_MS);
     run(world.memory.run_deliveries(world.cx.account()));
-    let seen = world.seen.lock().unwrap();
+    let seen = world.seen.lock();
     let facts = &seen[0]["MessageAttributes"];
     assert_eq!(
         facts["ERROR_CODE"]["StringValue"],
@@ -285,7 +286,7 @@ fn a_rebuilt_timer_fires_once_whether_or_not_its_message_was_lost() {
             world.create("s", expression, json!({})).unwrap();
             let calls = || {
                 run(world.memory.run_deliveries(world.cx.account()));
-                std::mem::take(&mut *world.seen.lock().unwrap()).len()
+                std::mem::take(&mut *world.seen.lock()).len()
             };
             calls();
             let found = expected.map(|_| {
@@ -314,6 +315,6 @@ fn a_one_time_schedule_fires_late_if_its_time_passed_without_a_tick() {
         world.memory.advance(60 * MINUTE_MS);
         run(world.service.rebuild_timers(&world.cx)).unwrap();
         run(world.memory.run_deliveries(world.cx.account()));
-        assert_eq!(world.seen.lock().unwrap().len(), 1);
+        assert_eq!(world.seen.lock().len(), 1);
     }
 }

@@ -374,9 +374,10 @@ pub async fn rotate_due(cx: &Context) -> Result<MaintenanceReport, Error> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     use hearth_kit::{InvocationOutput, run};
+    use parking_lot::Mutex;
     use serde_json::{Value as Json, json};
 
     use super::*;
@@ -409,11 +410,11 @@ mod tests {
             rotating.client.memory.function(FUNCTION, move |event| {
                 let event: Json = serde_json::from_slice(event).unwrap();
                 let step = event["Step"].as_str().unwrap().to_owned();
-                let is_error = *failing.lock().unwrap() == Some(&*step);
+                let is_error = *failing.lock() == Some(&*step);
                 if !is_error {
                     work(&client.upgrade().unwrap(), &step, &event);
                 }
-                steps.lock().unwrap().push(step);
+                steps.lock().push(step);
                 InvocationOutput {
                     payload: Bytes::from_static(b"null"),
                     is_error,
@@ -432,7 +433,7 @@ mod tests {
         }
 
         fn steps(&self) -> String {
-            std::mem::take(&mut *self.steps.lock().unwrap()).join(" ")
+            std::mem::take(&mut *self.steps.lock()).join(" ")
         }
 
         fn describe(&self) -> Json {
@@ -533,7 +534,7 @@ mod tests {
     #[test]
     fn a_failed_rotation_keeps_the_value_and_is_tried_again() {
         let rotating = RotationFixture::new();
-        *rotating.failing.lock().unwrap() = Some("testSecret");
+        *rotating.failing.lock() = Some("testSecret");
         rotating
             .rotate(2, json!({"RotationLambdaARN": FUNCTION}))
             .unwrap();
@@ -556,7 +557,7 @@ mod tests {
         rotating.client.memory.advance(RETRY_MS);
         assert_eq!(due().failed, 1);
         rotating.client.memory.advance(RETRY_MS);
-        *rotating.failing.lock().unwrap() = None;
+        *rotating.failing.lock() = None;
         assert_eq!(due().rotated, 1);
         assert_eq!(rotating.value(), format!("new-{}", token(2)));
         rotating.client.memory.advance(365 * DAY_MS);
@@ -566,7 +567,7 @@ mod tests {
     #[test]
     fn a_cancelled_rotation_is_taken_up_by_the_next_request() {
         let rotating = RotationFixture::new();
-        *rotating.failing.lock().unwrap() = Some("createSecret");
+        *rotating.failing.lock() = Some("createSecret");
         rotating
             .rotate(2, json!({"RotationLambdaARN": FUNCTION}))
             .unwrap();
@@ -580,7 +581,7 @@ mod tests {
             run(rotate_due(&rotating.client.cx)).unwrap(),
             MaintenanceReport::default()
         );
-        *rotating.failing.lock().unwrap() = None;
+        *rotating.failing.lock() = None;
         assert_eq!(
             rotating.rotate(3, json!({})).unwrap()["VersionId"],
             token(2)

@@ -2,12 +2,13 @@
 //! publishes its first message. The controllers store the private key encrypted.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_core::ids::AccountId;
 use hearth_kit::{Context, Error, NewDocument, too_many_writers};
+use parking_lot::Mutex;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rcgen::{CertificateParams, DnType, KeyPair, PKCS_RSA_SHA256, RsaKeySize};
@@ -58,7 +59,7 @@ fn generate_certificate() -> Result<(String, String), rcgen::Error> {
 async fn signer(home: &Context) -> Result<Arc<Signer>, Error> {
     let signers = &home.part::<Signers>().0;
     let known = |account| {
-        let signers = signers.lock().unwrap_or_else(PoisonError::into_inner);
+        let signers = signers.lock();
         signers.get(account).cloned()
     };
     if let Some(signer) = known(home.account()) {
@@ -70,7 +71,7 @@ async fn signer(home: &Context) -> Result<Arc<Signer>, Error> {
             let key = PrivateKey::from_pkcs8_der(&secret.map_err(broken)?).map_err(broken)?;
             let id = found.value.id;
             let signer = Arc::new(Signer { key, id });
-            let mut signers = signers.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut signers = signers.lock();
             signers.insert(home.account().clone(), Arc::clone(&signer));
             return Ok(signer);
         }

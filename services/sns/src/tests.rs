@@ -1,7 +1,7 @@
 //! Tests of the operations on an in-memory platform, with fake queue and function services that
 //! record what they receive.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,6 +10,7 @@ use hearth_aws_protocol::model::Model;
 use hearth_core::ids::AccountId;
 use hearth_kit::{Context, Error, ErrorCode, InMemoryPlatform, SerializedOutput, Service, run};
 use http::{Request, Response};
+use parking_lot::Mutex;
 use rsa::PublicKey;
 use rsa::pkcs8::DecodePublicKey as _;
 use serde_json::{Value, json};
@@ -44,7 +45,7 @@ fn fake(name: &str, operation: &'static str, seen: &RecordedInputs) -> Service {
             if input.to_string().contains("gone") {
                 return Err(Error::new(codes::RESOURCE_NOT_FOUND, "gone"));
             }
-            seen.lock().unwrap().push(input);
+            seen.lock().push(input);
             Ok(SerializedOutput {
                 json: r#"{"MessageId": "m"}"#.into(),
                 payload: None,
@@ -76,7 +77,7 @@ impl TestEnv {
         ];
         let requests: Arc<Mutex<Vec<Request<Bytes>>>> = Arc::clone(&web);
         let memory = InMemoryPlatform::serving(NOW_MS, services, move |_, request| {
-            let mut requests = requests.lock().unwrap();
+            let mut requests = requests.lock();
             requests.push(request);
             let mut response = Response::default();
             // The first attempt of each request fails.
@@ -166,7 +167,7 @@ fn subscribers_get_the_messages_that_pass_their_filters() {
             json!({"TopicArn": topic, "Message": kind, "MessageAttributes": attributes}),
         );
     }
-    let queued = world.queue.lock().unwrap();
+    let queued = world.queue.lock();
     assert_eq!(queued.len(), 1);
     assert_eq!(
         queued[0]["QueueUrl"],
@@ -177,7 +178,7 @@ fn subscribers_get_the_messages_that_pass_their_filters() {
         queued[0]["MessageAttributes"]["kind"]["StringValue"],
         "wanted"
     );
-    let invoked = world.function.lock().unwrap();
+    let invoked = world.function.lock();
     assert_eq!(invoked.len(), 2);
     assert_eq!(invoked[0]["InvocationType"], "Event");
     let event: Value = serde_json::from_str(invoked[0]["Payload"].as_str().unwrap()).unwrap();
@@ -201,7 +202,7 @@ fn clients_can_check_signatures_with_the_certificate() {
             "Publish",
             json!({"TopicArn": topic, "Message": "m", "Subject": "s"}),
         );
-        let queued = world.queue.lock().unwrap().pop().unwrap();
+        let queued = world.queue.lock().pop().unwrap();
         let message: Value = serde_json::from_str(queued["MessageBody"].as_str().unwrap()).unwrap();
         let text = |name: &str| message[name].as_str().unwrap().to_owned();
         let names = [
@@ -242,7 +243,7 @@ fn web_servers_confirm_and_get_messages_again_until_they_take_them() {
             run(world.memory.run_deliveries(world.cx.account()));
             world.memory.advance(5_000);
         }
-        let mut requests = world.web.lock().unwrap();
+        let mut requests = world.web.lock();
         assert_eq!(requests.len(), 2, "one attempt and one retry");
         let request = requests.pop().unwrap();
         requests.clear();
@@ -294,7 +295,7 @@ fn messages_for_a_missing_queue_go_to_the_dead_letter_queue() {
         json!({"RedrivePolicy": policy, "RawMessageDelivery": "true"}),
     );
     world.ok("Publish", json!({"TopicArn": topic, "Message": "m"}));
-    let queued = world.queue.lock().unwrap();
+    let queued = world.queue.lock();
     assert_eq!(
         queued[0]["QueueUrl"],
         "https://sqs.us-east-1.amazonaws.com/123456789012/dead"
@@ -323,7 +324,7 @@ fn messages_of_fifo_topics_have_an_order_and_no_duplicates() {
         "{numbers:?}"
     );
     run(world.memory.run_deliveries(world.cx.account()));
-    let queued = world.queue.lock().unwrap();
+    let queued = world.queue.lock();
     let of = |name: &str| {
         let all = queued
             .iter()

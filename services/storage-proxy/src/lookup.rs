@@ -2,7 +2,7 @@
 //! the operator's key, and caches them for a second. A change through this gateway clears the cache.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_aws_client::{Body, Service};
@@ -12,6 +12,7 @@ use hearth_core::bounded::cache::Cache;
 use hearth_kit::Context;
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use tokio::sync::OnceCell;
 
@@ -67,7 +68,7 @@ struct Descriptions {
 fn cache(app: &dyn ProxyHost) -> MutexGuard<'_, Descriptions> {
     let descriptions = app.parts().get::<DescriptionCache>();
     let DescriptionCache(cache) = descriptions.expect("a gateway is created with its cache");
-    cache.lock().unwrap_or_else(PoisonError::into_inner)
+    cache.lock()
 }
 
 /// Whether an operation can change a description.

@@ -1,12 +1,11 @@
 //! `AWS::DynamoDB::GlobalTable`: a table with replicas in several regions. A Hearth cluster is a
 //! single region, so a global table becomes an ordinary table made from this region's replica.
 
-use std::sync::Mutex;
-
 use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
     PhysicalResource, ResourceHandlers, ResourceJob, reconcile_tags, text,
 };
+use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
 use super::tables::{table, update_table};

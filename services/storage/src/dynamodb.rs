@@ -14,7 +14,6 @@ mod streams;
 mod tables;
 
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dynoxide::streams::{LOCAL_ACCOUNT, LOCAL_REGION};
 use dynoxide::{Database, DynoxideError};
@@ -22,6 +21,7 @@ use hearth_node::clock::SharedClock;
 use hearth_node::telemetry::admit_log_line;
 use hearth_node::{NodeEnv, blocking};
 use http::StatusCode;
+use parking_lot::{Mutex, MutexGuard};
 use rusqlite::Connection;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -138,7 +138,7 @@ fn no_space(error: impl ToString) -> DynoxideError {
 
 impl Tables {
     fn writer(&self) -> MutexGuard<'_, Connection> {
-        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writer.lock()
     }
 
     /// Checks and executes an operation. Returns `None` if there is no such operation.

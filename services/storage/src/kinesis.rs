@@ -12,12 +12,12 @@ mod streams;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 use hearth_node::clock::SharedClock;
 use hearth_node::telemetry::admit_log_line;
 use hearth_node::{NodeEnv, blocking};
 use http::StatusCode;
+use parking_lot::Mutex;
 use rusqlite::{Connection, OptionalExtension as _, Transaction, TransactionBehavior, params};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -336,7 +336,7 @@ impl Streams {
     ) -> OperationResult {
         // A poisoned lock is safe to reuse, because the transaction of the thread that panicked was
         // rolled back.
-        let mut database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut database = self.database.lock();
         let changes = database.total_changes();
         let tx = database.transaction_with_behavior(TransactionBehavior::Immediate)?;
         let done = work(&Request {
@@ -458,7 +458,7 @@ impl Backend for Streams {
                 break;
             }
         }
-        let database = || self.database.lock().unwrap_or_else(PoisonError::into_inner);
+        let database = || self.database.lock();
         while self.space.settle(Self::NAME, &database()) {}
     }
 }
@@ -746,7 +746,7 @@ UnknownOperationException PutResourcePolicy {}
         server.call("CreateStream", named).unwrap();
         server.put("Yg==", 0);
         server.streams.tidy();
-        let database = server.streams.database.lock().unwrap();
+        let database = server.streams.database.lock();
         let select = "SELECT count(*), max(id) FROM records";
         let left = database.query_row(select, [], |row| {
             Ok((row.get::<_, i64>(0)?, row.get::<_, i64>(1)?))

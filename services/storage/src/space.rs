@@ -9,10 +9,11 @@ pub(crate) mod usage;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use hearth_node::disk::DiskBudget;
 use http::HeaderMap;
+use parking_lot::{Mutex, MutexGuard};
 use rusqlite::Connection;
 use tracing::warn;
 
@@ -137,7 +138,7 @@ impl Space {
     }
 
     fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.0.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.ledger.lock()
     }
 
     /// Returns the owner that an authenticated request names, and records its quota.

@@ -4,7 +4,7 @@
 //! fetch has a deadline, and few requests may wait for one.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use hearth_kit::Context;
 use hearth_node::slots::Slots;
 use http::Request;
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
+use parking_lot::{Mutex, MutexGuard};
 use serde::Deserialize as _;
 use serde_json::Value;
 use tokio::sync::Semaphore;
@@ -87,7 +88,7 @@ impl FetchState {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 fn unreachable(reason: &str) -> ApiError {

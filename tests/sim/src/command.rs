@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rand::SeedableRng as _;
 
 use crate::tally::HistoryCounts;
@@ -226,7 +226,7 @@ fn run_known_seeds(file: &str, jobs: u64) -> ExitCode {
 fn every(seeds: &[u64], jobs: u64, what: &str) -> ExitCode {
     let heard = Mutex::new((Vec::new(), HistoryCounts::default()));
     run_parallel(seeds, jobs, &[], |seed, ran| {
-        let mut heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heard = heard.lock();
         heard.1.add(&ran.text);
         if !ran.is_good {
             print!("{}", ran.text);
@@ -235,7 +235,7 @@ fn every(seeds: &[u64], jobs: u64, what: &str) -> ExitCode {
         }
         true
     });
-    let (mut failed, histories) = heard.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let (mut failed, histories) = heard.into_inner();
     failed.sort_unstable();
     println!(
         "{what}: {} failed {failed:?}; {} of {} histories undecided",
@@ -253,11 +253,11 @@ fn same(from: u64, count: u64, jobs: u64) -> ExitCode {
         .collect();
     let output: Mutex<BTreeMap<u64, Vec<String>>> = Mutex::default();
     run_parallel(&seeds, jobs, &[], |seed, ran| {
-        let mut output = output.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut output = output.lock();
         output.entry(seed).or_default().push(ran.text);
         true
     });
-    let output = output.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let output = output.into_inner();
     let mut differ = 0;
     for (seed, texts) in &output {
         let is_same = texts.windows(2).all(|pair| pair[0] == pair[1]);

@@ -3,7 +3,9 @@
 //! seed can be compared.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::history::MetadataCall;
 
@@ -204,19 +206,18 @@ pub struct Ledger {
 impl Ledger {
     /// Returns the record of the run until now.
     pub fn seen(&self) -> MutexGuard<'_, Observations> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.seen.lock()
     }
 
     /// Records the panic of a task.
     pub fn record_panic(&self, detail: &str) {
-        let mut panics = self.panics.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut panics = self.panics.lock();
         panics.push(detail.to_owned());
     }
 
     /// Reports the panics as invariant violations.
     pub fn report_panics(&self, at_ms: u64) {
-        let panics =
-            std::mem::take(&mut *self.panics.lock().unwrap_or_else(PoisonError::into_inner));
+        let panics = std::mem::take(&mut *self.panics.lock());
         for detail in panics {
             self.seen().violate("nothing panics", at_ms, &detail);
         }

@@ -2,9 +2,9 @@
 //! until an invariant is violated.
 
 use std::process::ExitCode;
-use std::sync::{Mutex, PoisonError};
 
 use hearth_core::planted::PlantedBug;
+use parking_lot::Mutex;
 
 use super::run_parallel;
 
@@ -69,13 +69,13 @@ pub(super) fn run(max: u64, jobs: u64, only: &[&str]) -> ExitCode {
                 return true;
             }
             let promise = promise_of(&ran.text);
-            let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut found = found.lock();
             if found.as_ref().is_none_or(|found| seed < found.seed) {
                 *found = Some(BugDetection { seed, promise });
             }
             false
         });
-        match found.into_inner().unwrap_or_else(PoisonError::into_inner) {
+        match found.into_inner() {
             Some(found) => println!("| {name} | {} | {} |", found.seed, found.promise),
             None => {
                 missed += 1;

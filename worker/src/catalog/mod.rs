@@ -11,8 +11,10 @@ mod sandbox_settings;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{RwLock, RwLockWriteGuard};
 
 pub(crate) use follow::run as follow;
 use hearth_core::function::{Function, FunctionVersion};
@@ -133,12 +135,12 @@ impl Catalog {
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
+        self.state.write()
     }
 
     /// Returns the runnable version for a key, ignoring the key's tenant.
     pub(crate) fn find(&self, key: &VersionKey) -> Option<Arc<RunnableVersion>> {
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         state.runnable.get(&*key.without_tenant()).cloned()
     }
 
@@ -150,7 +152,7 @@ impl Catalog {
     ) -> Option<(VersionKey, Arc<RunnableVersion>)> {
         let name = (pool.account.clone(), pool.function.clone()?);
         let version = Version::Number(pool.provisioned?);
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         let known = state.functions.get(&name);
         let mut keys = known.into_iter().flat_map(|known| &known.now);
         if let Some(key) = keys.find(|key| key.version == version) {
@@ -163,20 +165,20 @@ impl Catalog {
     }
 
     pub(crate) fn contains(&self, key: &VersionKey) -> bool {
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         state.runnable.contains_key(&*key.without_tenant())
     }
 
     /// Whether a version is one of its function's current versions.
     pub(crate) fn is_current(&self, key: &VersionKey) -> bool {
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         let known = state.functions.get(&function_of(key));
         known.is_some_and(|known| known.now.contains(&key.without_tenant()))
     }
 
     /// Whether this version, or the one that replaced it, currently has this `MemorySize`.
     pub(crate) fn is_current_size(&self, key: &VersionKey, memory_mib: u32) -> bool {
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         let known = state.functions.get(&function_of(key));
         let current = known.into_iter().flat_map(|known| &known.now);
         current
@@ -234,7 +236,7 @@ impl Catalog {
     /// Signals that the controller is behind: it knows the function, but has not sent the requested
     /// version.
     fn note_behind(&self, function: &FunctionKey) {
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         if state
             .functions
             .get(function)

@@ -1,7 +1,7 @@
 //! The credentials of functions' roles, which the controllers send with the functions.
 
 use std::fmt;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use hearth_core::ids::VersionKey;
 use hearth_proto::internal::v1 as pb;
@@ -36,7 +36,7 @@ impl Catalog {
     /// Returns the credentials of a version's role. Returns `None` if no controller sent any, or if
     /// they have expired.
     pub(crate) fn credentials(&self, key: &VersionKey, role: &str) -> Option<Arc<RoleCredentials>> {
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         let known = state.functions.get(&function_of(key))?;
         let found = known.roles.get(role)?;
         (found.expires_ms > self.clock.unix_ms()).then(|| Arc::clone(found))

@@ -11,8 +11,8 @@ pub(crate) mod usage;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use changes::ChangeSource;
@@ -22,6 +22,7 @@ use hearth_core::metrics::{MINUTE_S, Metric, MetricBuffer, Point, Stats, embedde
 use hearth_logstore::segment::SegmentKind;
 use hearth_node::blocking;
 use hearth_node::clock::{SharedClock, next_multiple};
+use parking_lot::{Mutex, MutexGuard};
 use store::MetricDatabase;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -107,7 +108,7 @@ pub(crate) struct SandboxCounters {
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl MetricsRecorder {

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::{Range, RangeInclusive};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hearth_core::ids::AccountId;
 use hearth_core::metrics::{
     Metric, MetricListQuery, MetricRow, Point, Query, RequestedMetric, Stats,
 };
 use hearth_logstore::segment::SegmentRecord;
+use parking_lot::{Mutex, MutexGuard};
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Result, Transaction, params};
 use tracing::warn;
 
@@ -197,7 +197,7 @@ impl MetricDatabase {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Adds values to the stored ones. Returns the number of values dropped for lack of space.

@@ -10,8 +10,8 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use hearth_core::function::FunctionConfig;
 use hearth_core::ids::{AccountId, VersionKey};
@@ -21,6 +21,7 @@ use hearth_core::usage::{BillableItem, DAY_S, HOUR_S, Query, UsageRecord};
 use hearth_logstore::segment::{SegmentRecord, USAGE_STEPS};
 use hearth_node::blocking;
 use hearth_node::clock::SharedClock;
+use parking_lot::Mutex;
 use rusqlite::{Connection, Result, params};
 use tracing::{info, warn};
 

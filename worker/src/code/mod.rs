@@ -16,8 +16,8 @@ use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use cleanup::remove_all;
@@ -32,6 +32,7 @@ use hearth_node::disk::DiskBudget;
 use hearth_node::slots::Slots;
 use hearth_oci_registry::Image;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
+use parking_lot::{Mutex, MutexGuard};
 use size::TreeSize;
 use tracing::{Instrument, debug_span, warn};
 use unpack::UnpackLimits;
@@ -193,7 +194,7 @@ impl CodeStore {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns the unpacked code. Fetches it now if necessary, in the account's turn.

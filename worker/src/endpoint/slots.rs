@@ -2,11 +2,12 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use hearth_core::ids::AccountId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::rules::connections::{ConnectionId, ConnectionTable};
@@ -41,7 +42,7 @@ impl Slots {
     }
 
     fn lock(&self) -> MutexGuard<'_, ConnectionTable<DropGuard>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -6,11 +6,12 @@ use std::fs::{self, File, Permissions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use hearth_core::bounded::cache::Cache;
 use hearth_node::blocking;
 use hearth_node::client_tls::trust_store::{BUNDLE_PATHS, JAVA_PATHS, java_store, pem_bundle};
+use parking_lot::Mutex;
 
 use crate::code::image::find_file;
 use crate::sandbox::driver::{CERTIFICATE, Mount};
@@ -88,7 +89,7 @@ impl TrustCache {
         }
         let (dir, writing) = (request.dir.clone(), Arc::clone(&self.writing));
         let written = blocking::run(move || {
-            let _turn = writing.lock().unwrap_or_else(PoisonError::into_inner);
+            let _turn = writing.lock();
             write(&request, &ca)
         });
         let stores = Arc::new(written.await.map_err(io::Error::other)??);

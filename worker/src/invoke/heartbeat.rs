@@ -2,7 +2,6 @@
 //! worker starts no invocation of that gateway, because the gateway may have reassigned it to
 //! another worker. The rule is in `hearth_core::worker_health`.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hearth_core::ids::MonotonicMs;
@@ -10,6 +9,7 @@ use hearth_core::worker_health::{HEARTBEAT_MS, HeartbeatInterval, Lease};
 use hearth_link::Transport;
 use hearth_node::clock::tick;
 use hearth_proto::internal::v1 as pb;
+use parking_lot::{Mutex, MutexGuard};
 use pb::worker_frame::Frame;
 
 use super::outbox::Outbox;
@@ -58,7 +58,7 @@ impl HeartbeatLease {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn until_next(&self) -> Duration {

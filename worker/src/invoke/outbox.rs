@@ -4,8 +4,8 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use hearth_core::ids::{PoolKey, VersionKey};
 use hearth_core::limits::FRAME_BYTES;
 use hearth_core::worker_health::TAKEN_CHECK_MS;
 use hearth_proto::internal::v1 as pb;
+use parking_lot::{Mutex, MutexGuard};
 use pb::worker_frame::Frame;
 use tokio::sync::Notify;
 
@@ -169,7 +170,7 @@ fn frame(frame: Frame) -> pb::WorkerFrame {
 
 impl Outbox {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Records that the gateway expects a response. Returns false if the id is in use.
@@ -246,7 +247,7 @@ impl Outbox {
     }
 
     fn counted(&self) -> MutexGuard<'_, RequestCounters> {
-        self.received.lock().unwrap_or_else(PoisonError::into_inner)
+        self.received.lock()
     }
 
     /// Returns the count of a version's invocation requests.

@@ -1,10 +1,11 @@
 //! The parts of a response that are sent while the function still produces it. The gateway limits
 //! the bytes in flight. So a client that reads slowly stalls only its own function.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_core::limits::FRAME_BYTES;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::outbox::Outbox;
@@ -44,7 +45,7 @@ impl SendWindow {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Acquires credit for at most `wanted` bytes. Waits until there is some. Returns `None` if no

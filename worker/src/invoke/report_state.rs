@@ -2,10 +2,11 @@
 //! that the gateway applies by itself. State that the gateway already knows is not sent again.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use hearth_core::ids::VersionKey;
+use parking_lot::Mutex;
 
 use crate::rules::pool::PoolCounts;
 
@@ -78,11 +79,8 @@ impl RequestCounter {
         }
     }
 
-    fn reported(&self) -> std::sync::MutexGuard<'_, Option<ReportedState>> {
-        self.0
-            .reported
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+    fn reported(&self) -> parking_lot::MutexGuard<'_, Option<ReportedState>> {
+        self.0.reported.lock()
     }
 
     /// Whether a new report contains changes. The state is recorded in the order in which the

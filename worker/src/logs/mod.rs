@@ -18,13 +18,14 @@ pub(crate) mod storage;
 mod tail;
 
 use std::borrow::Cow;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 
 use frames::{FrameDecoder, OutputChunk};
 use hearth_core::logs::{GroupName, LogFormat, LoggingConfig, StreamName};
 use hearth_core::tenant::TenantId;
 use hearth_node::clock::SharedClock;
+use parking_lot::{Mutex, MutexGuard};
 use sink::{LinePosition, LogSink};
 use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 use tokio::sync::{mpsc, oneshot};
@@ -232,7 +233,7 @@ impl SandboxLog {
     }
 
     fn tail(&self) -> MutexGuard<'_, LogTail> {
-        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tail.lock()
     }
 
     fn push(&self, bytes: &[u8]) {
@@ -353,11 +354,7 @@ impl SandboxLog {
 
     /// Reads the output until it ends.
     pub(crate) async fn read_from(&self, mut output: impl AsyncRead + Unpin) {
-        let requests = self
-            .requests
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let requests = self.requests.lock().take();
         let Some(mut requests) = requests else {
             return;
         };

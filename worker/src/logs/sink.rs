@@ -8,12 +8,13 @@
 //! been read. If the function already prints for its next invocation during that time, that output
 //! comes before the held lines.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use hearth_core::ids::AccountId;
 use hearth_core::logs::{ApplicationLevel, GroupName, StreamName};
 use hearth_logstore::{LogStore, NewEvent};
 use hearth_node::clock::SharedClock;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::lines::LineSplitter;
 use crate::cloudwatch::SandboxCounters;
@@ -199,7 +200,7 @@ impl LogSink {
     }
 
     fn pending(&self) -> MutexGuard<'_, PendingEvents> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 
     /// Returns the pending events with the current time set, or `None` if no logs are stored.
@@ -306,7 +307,7 @@ impl LogSink {
     /// Sends all pending events to the store. Neither waits nor fails. It only takes locks that
     /// other tasks hold for the duration of a copy.
     pub(crate) fn flush(&self) {
-        let _order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
+        let _order = self.order.lock();
         let (text, events) = {
             let mut pending = self.pending();
             (

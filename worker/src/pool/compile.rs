@@ -13,12 +13,13 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{fs, io};
 
 use hearth_core::bounded::cache::Cache;
 use hearth_core::function::FunctionConfig;
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::sync::Notify;
 use tracing::debug;
@@ -109,7 +110,7 @@ impl CompileQueue {
             return;
         };
         let layers = layers.iter().map(|layers| (TreeRole::Layers, layers));
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.lock();
         for (role, tree) in std::iter::once((TreeRole::Code, code)).chain(layers) {
             let key = (runtime.to_owned(), tree.path.clone(), role);
             let done = inner.done.get(&key);
@@ -134,7 +135,7 @@ impl CompileQueue {
     }
 
     fn next(&self, requests_min: u32) -> Option<(TreeKey, Arc<CodeDir>)> {
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.lock();
         let (key, tree) = loop {
             let is_due = |_: &TreeKey, queued: &mut QueuedTree| queued.requests >= requests_min;
             let (key, queued) = inner.waiting.extract_if(.., is_due).next()?;
@@ -150,7 +151,7 @@ impl CompileQueue {
     /// no longer marked as done, and is compiled when it is next queued.
     fn on_failed(&self, key: &TreeKey, error: &io::Error) {
         if error.kind() == io::ErrorKind::Other {
-            let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+            let inner = self.inner.lock();
             inner.done.remove(key);
         }
     }

@@ -2,8 +2,8 @@
 //! for its connections. [`hearth_node::development`] has the sessions.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use hearth_core::ids::VersionKey;
@@ -13,6 +13,7 @@ use hearth_node::development::{
 use hearth_node::own_ports::PortMarker;
 use hearth_proto::internal::v1::StartSandboxes;
 use hearth_proto::internal::v1::start_rejection::Reason;
+use parking_lot::RwLock;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -51,11 +52,7 @@ impl Development {
     }
 
     fn find<T>(&self, select: impl Fn(&Session) -> Option<T>) -> Option<T> {
-        self.sessions
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .iter()
-            .find_map(select)
+        self.sessions.read().iter().find_map(select)
     }
 
     /// Returns the directory that replaces a function's code.
@@ -124,10 +121,7 @@ impl Engine {
         let mut relays: Vec<(Session, AbortOnDropHandle<()>)> = Vec::new();
         let on_change = |sessions: &[Session]| {
             let development = &self.sources.development;
-            let mut current = development
-                .sessions
-                .write()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut current = development.sessions.write();
             let old = std::mem::replace(&mut *current, sessions.to_vec());
             drop(current);
             let started = || sessions.iter().filter(|session| !old.contains(session));

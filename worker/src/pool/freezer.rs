@@ -6,10 +6,10 @@
 //! two checks. The freeze itself is in [`super::sandbox`].
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hearth_node::clock::SharedClock;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::sandbox::WeakSandbox;
@@ -33,7 +33,7 @@ pub(crate) struct Freezer {
 
 impl Freezer {
     fn list(&self) -> MutexGuard<'_, VecDeque<(u64, WeakSandbox)>> {
-        self.list.lock().unwrap_or_else(PoisonError::into_inner)
+        self.list.lock()
     }
 
     /// Schedules a check at `at_us` of whether the sandbox is still idle and must be frozen.

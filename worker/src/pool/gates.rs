@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 
 use hearth_core::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
 use hearth_core::permits::{
@@ -13,6 +13,7 @@ use hearth_core::permits::{
 };
 use hearth_core::versions::Pools;
 use hearth_node::clock::SharedClock;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
 use crate::pool::changes::ChangeTracker;
@@ -49,8 +50,8 @@ pub(crate) struct PermitGate {
 }
 
 impl PermitGate {
-    fn rules(&self) -> std::sync::MutexGuard<'_, PoolGate> {
-        self.rules.lock().unwrap_or_else(PoisonError::into_inner)
+    fn rules(&self) -> parking_lot::MutexGuard<'_, PoolGate> {
+        self.rules.lock()
     }
 
     /// Records that this gate changed, for the next load report. The unused parameter ensures that
@@ -145,11 +146,11 @@ impl PermitGates {
 
     /// Runs `f` on the session and publishes the session's new state.
     fn with_session<T>(&self, f: impl FnOnce(&mut WorkerSession, MonotonicMs) -> T) -> T {
-        let mut session = self.session.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut session = self.session.lock();
         let now = self.now();
         let result = f(&mut session, now);
         let view = session.view(now);
-        *self.view.write().unwrap_or_else(PoisonError::into_inner) = view;
+        *self.view.write() = view;
         result
     }
 
@@ -158,12 +159,12 @@ impl PermitGates {
     }
 
     fn find(&self, pool: &PoolKey) -> Option<Arc<PermitGate>> {
-        let gates = self.gates.read().unwrap_or_else(PoisonError::into_inner);
+        let gates = self.gates.read();
         gates.get(pool).cloned()
     }
 
     fn find_or_create(&self, pool: &PoolKey) -> Arc<PermitGate> {
-        let mut gates = self.gates.write().unwrap_or_else(PoisonError::into_inner);
+        let mut gates = self.gates.write();
         let gate = gates.entry(pool.clone()).or_insert_with(|| {
             let floor = GrantSequence(self.floor.load(Ordering::Acquire));
             Arc::new_cyclic(|this| PermitGate {
@@ -182,7 +183,7 @@ impl PermitGates {
     pub(crate) fn try_acquire(&self, pool: &PoolKey) -> Result<HeldPermit, AcquireError> {
         // The order matters: first read the session view, then the clock, then the gate (see
         // `hearth_core::permits`).
-        let view = *self.view.read().unwrap_or_else(PoisonError::into_inner);
+        let view = *self.view.read();
         let now = self.now();
         let Some(gate) = self.find(pool) else {
             return Err(if view.superseded {
@@ -230,7 +231,7 @@ impl PermitGates {
     pub(crate) fn provisioned(&self) -> Vec<(PoolKey, u32)> {
         let view = self.current();
         let now = self.now();
-        let gates = self.gates.read().unwrap_or_else(PoisonError::into_inner);
+        let gates = self.gates.read();
         let provisioned = gates.iter().filter(|(pool, _)| pool.provisioned.is_some());
         provisioned
             .map(|(pool, gate)| (pool.clone(), gate.rules().last_ceiling(view, now)))
@@ -290,8 +291,8 @@ impl PermitGates {
 
     /// Removes the closed gates of unused pools.
     pub(crate) fn forget_closed(&self) {
-        let mut gates = self.gates.write().unwrap_or_else(PoisonError::into_inner);
-        let view = *self.view.read().unwrap_or_else(PoisonError::into_inner);
+        let mut gates = self.gates.write();
+        let view = *self.view.read();
         let now = self.now();
         gates.retain(|_, gate| {
             // A gate with only one reference can be removed safely, because that reference is in
@@ -307,7 +308,7 @@ impl PermitGates {
     }
 
     fn all(&self) -> Vec<Arc<PermitGate>> {
-        let gates = self.gates.read().unwrap_or_else(PoisonError::into_inner);
+        let gates = self.gates.read();
         gates.values().cloned().collect()
     }
 
@@ -317,7 +318,7 @@ impl PermitGates {
         &self,
         changed: Option<Vec<Arc<PermitGate>>>,
     ) -> Vec<(PoolKey, PoolReport, u64)> {
-        let view = *self.view.read().unwrap_or_else(PoisonError::into_inner);
+        let view = *self.view.read();
         let gates = changed.unwrap_or_else(|| self.all());
         let now = self.now();
         gates.iter().map(|gate| gate.report(view, now)).collect()

@@ -2,12 +2,13 @@
 //! are in `crate::rules::memory`. An invocation locks only the entry of its own function.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hearth_core::ids::{AccountId, MonotonicMs, VersionKey};
 use hearth_core::name::FunctionName;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::capacity::Reservation;
@@ -128,7 +129,7 @@ impl FunctionShare {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl MemoryLedger {

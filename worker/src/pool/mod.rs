@@ -30,8 +30,8 @@ mod start_slots;
 pub(crate) mod version;
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use gates::{AcquireError, HeldPermit, PermitGates};
 use hearth_core::ids::{AccountId, MonotonicMs, VersionKey};
@@ -107,11 +107,7 @@ impl Engine {
     }
 
     fn find_pool(&self, key: &VersionKey) -> Option<Arc<VersionPool>> {
-        let pools = self
-            .versions
-            .pools
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let pools = self.versions.pools.read();
         if planted::is_planted(PlantedBug::SandboxAcrossAccounts) {
             let named = pools.iter().find(|(k, _)| k.function == key.function);
             return named.map(|(_, pool)| Arc::clone(pool));
@@ -128,11 +124,7 @@ impl Engine {
     }
 
     pub(crate) fn all_pools(&self) -> Vec<Arc<VersionPool>> {
-        let pools = self
-            .versions
-            .pools
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let pools = self.versions.pools.read();
         pools.values().cloned().collect()
     }
 
@@ -141,11 +133,7 @@ impl Engine {
         key: &VersionKey,
         runnable: &RunnableVersion,
     ) -> Arc<VersionPool> {
-        let mut pools = self
-            .versions
-            .pools
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut pools = self.versions.pools.write();
         let make = || {
             VersionPool::new(
                 key.clone(),
@@ -385,11 +373,7 @@ impl Engine {
                 unused.push(pool.key.clone());
             }
         }
-        let mut pools = self
-            .versions
-            .pools
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut pools = self.versions.pools.write();
         for key in unused {
             // Check again under the write lock, because a cold start may have begun since. It would
             // hold a reference to the pool, and be about to add its sandbox.
@@ -417,11 +401,7 @@ impl Engine {
         let pools = self.all_pools();
         let full = pools.iter().filter(|pool| !pool.is_empty());
         let mut running: HashSet<_> = full.map(|pool| function_of(&pool.key)).collect();
-        let kept = self
-            .versions
-            .kept
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let kept = self.versions.kept.lock();
         running.extend(kept.values().map(|pool| function_of(&pool.key)));
         running
     }
@@ -499,7 +479,6 @@ pub(crate) fn give_back(pool: &VersionPool, taken: AcquiredSandbox) {
 #[cfg(test)]
 mod tests {
     use std::io;
-    use std::sync::Mutex;
     use std::time::Duration;
 
     use async_trait::async_trait;
@@ -510,6 +489,7 @@ mod tests {
     use hearth_core::limits::WORKER_LEASE_MS;
     use hearth_core::permits::{Grant, RenewalReply};
     use hearth_node::clock::Clock as _;
+    use parking_lot::Mutex;
     use pb::worker_frame::Frame;
     use tracing::Span;
 
@@ -663,18 +643,18 @@ mod tests {
         }
 
         fn kill(&self) {
-            self.0.lock().unwrap().push("ended");
+            self.0.lock().push("ended");
         }
 
         fn set_cpu(&self, share_millis: u32, quota_millis: u32) -> io::Result<()> {
             let is_raised = share_millis < 1_000 && quota_millis == 1_000;
             let note = if is_raised { "quota raised" } else { "cpu" };
-            self.0.lock().unwrap().push(note);
+            self.0.lock().push(note);
             Ok(())
         }
 
         fn memory_peak_bytes(&self) -> Option<u64> {
-            self.0.lock().unwrap().push("reported");
+            self.0.lock().push("reported");
             None
         }
 
@@ -707,7 +687,7 @@ mod tests {
         let fault = FunctionFailure::InvalidEntrypoint("no such program".to_owned());
         sandbox.on_init_error(fault).unwrap();
         let noted = ["reported", "quota raised", "ended"];
-        assert_eq!(*notes.lock().unwrap(), noted);
+        assert_eq!(*notes.lock(), noted);
         let events = taken(sandbox.log.hub().unwrap());
         let kinds: Vec<_> = events.iter().map(|event| &event["type"]).collect();
         assert_eq!(

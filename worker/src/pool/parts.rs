@@ -1,13 +1,14 @@
 //! The components of the worker's [`Engine`](super::Engine), grouped by purpose.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, RwLock};
 
 use hearth_core::ids::{PoolKey, VersionKey};
 use hearth_core::provider::Labels;
 use hearth_node::clock::SharedClock;
 use hearth_proto::internal::v1 as pb;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::broadcast;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

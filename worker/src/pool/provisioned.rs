@@ -3,8 +3,8 @@
 //! invocation needs them, and recreated when they exit. They are never evicted for memory or age.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use hearth_core::Backoff;
 use hearth_core::ids::{MonotonicMs, PoolKey};
@@ -101,11 +101,7 @@ impl Engine {
                 seen.insert(pool);
             }
         }
-        let mut all = self
-            .versions
-            .kept
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.versions.kept.lock();
         all.retain(|pool, version_pool| {
             if seen.contains(pool) {
                 return true;
@@ -121,11 +117,7 @@ impl Engine {
     fn provisioned_pool(self: &Arc<Self>, pool: &PoolKey) -> Option<Arc<VersionPool>> {
         let (key, runnable) = self.sources.catalog.find_provisioned(pool)?;
         let version_pool = self.find_or_create_pool(&key, &runnable);
-        let mut kept = self
-            .versions
-            .kept
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.versions.kept.lock();
         let before = kept.insert(pool.clone(), Arc::clone(&version_pool));
         drop(kept);
         // A different pool under the same key means that the function was deleted and created
@@ -158,11 +150,7 @@ impl Engine {
 
     /// Returns the state of the provisioned sandboxes for the leader.
     pub(crate) fn provisioned_report(&self) -> Vec<pb::ProvisionedSandboxes> {
-        let kept = self
-            .versions
-            .kept
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let kept = self.versions.kept.lock();
         kept.iter()
             .map(|(pool, version_pool)| {
                 version_pool.with_provisioning_state(|kept, keeping, _| pb::ProvisionedSandboxes {

@@ -3,7 +3,9 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 /// The maximum number of entries in the list. The value is Hearth-specific. A reader that misses
 /// more changes reads all objects once.
@@ -53,7 +55,7 @@ impl<T> RecentChanges<T> {
         if named.0.load(Ordering::Relaxed) > self.checked.load(Ordering::SeqCst) {
             return;
         }
-        let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut list = self.list.lock();
         if list.things.len() == CAPACITY {
             list.things.pop_front();
         }
@@ -66,7 +68,7 @@ impl<T> RecentChanges<T> {
     /// Returns the objects that were recorded since the reader's last read and still exist. Returns
     /// `None` if there are more than the list retains, or if this is the first read.
     pub(crate) fn since(&self, seen: &mut Option<u64>) -> Option<Vec<Arc<T>>> {
-        let list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+        let list = self.list.lock();
         self.checked.store(list.end, Ordering::SeqCst);
         let seen = seen.replace(list.end)?;
         let news = usize::try_from(list.end - seen).unwrap_or(usize::MAX);

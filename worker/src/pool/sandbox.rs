@@ -16,7 +16,9 @@ mod snap_start;
 mod termination;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
+
+use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use extensions::{ExtensionRegistration, PostRuntimePhase, SubscribeRejection};
 use freeze::FreezeTimer;
@@ -180,7 +182,7 @@ impl Sandbox {
     }
 
     pub(super) fn life(&self) -> MutexGuard<'_, SandboxInner> {
-        self.life.lock().unwrap_or_else(PoisonError::into_inner)
+        self.life.lock()
     }
 
     /// Returns a time limit, which is practically infinite under a debugger.

@@ -7,7 +7,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join3;
@@ -15,6 +15,7 @@ use hearth_core::bounded::cache::Cache;
 use hearth_core::function::FunctionVersion;
 use hearth_core::ids::{Digest, MonotonicMs, VersionKey};
 use hearth_core::limits::SANDBOX_PIDS;
+use parking_lot::{Mutex, MutexGuard};
 use sha2::{Digest as _, Sha512_256};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -70,7 +71,7 @@ struct BuildQueue {
 
 impl BuildQueue {
     fn state(&self) -> MutexGuard<'_, QueueState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Waits until a build is urgent. The running one then either is that build, or delays it.

@@ -1,7 +1,8 @@
 //! The slots of cold starts. `crate::rules::starts` decides which start gets the next one.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::rules::starts::{StartOwner, StartQueue};
@@ -25,7 +26,7 @@ impl StartSlots {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn update<T>(&self, change: impl FnOnce(&mut Queue) -> T) -> T {

@@ -3,11 +3,12 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use hearth_core::function::FunctionVersion;
 use hearth_core::ids::{MonotonicMs, VersionKey};
 use hearth_core::limits::MEMORY_PER_VCPU_MIB;
+use parking_lot::{Mutex, MutexGuard};
 use sha2::{Digest as _, Sha256};
 
 use crate::cloudwatch::ConcurrencySample;
@@ -103,7 +104,7 @@ impl VersionPool {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Records that this pool changed, for the next load report. The unused parameter ensures that

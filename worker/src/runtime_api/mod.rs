@@ -57,8 +57,9 @@ pub(crate) async fn serve(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
+    use parking_lot::Mutex;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
     use tokio::sync::oneshot;
 
@@ -113,7 +114,7 @@ mod tests {
         let (done, checked) = oneshot::channel();
         let done = Arc::new(Mutex::new(Some(done)));
         let script = move |inside: FakeSandbox| {
-            let done = done.lock().unwrap().take();
+            let done = done.lock().take();
             async move {
                 let mut client = Client::connect(&inside.runtime_api).await;
                 walk(&mut client, BEFORE_NEXT).await;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_core::architecture::NATIVE;
@@ -16,6 +16,7 @@ use hearth_node::development::Notices;
 use hearth_node::grpc::with_deadline;
 use hearth_node::{NodeEnv, subcommand};
 use hearth_proto::internal::v1 as pb;
+use parking_lot::Mutex;
 use pb::catalog_client::CatalogClient;
 use tracing::debug;
 
@@ -87,7 +88,7 @@ impl AutomaticInstaller {
         names.extend_from_slice(&self.on_demand);
         names.sort();
         names.dedup();
-        let archives = self.archives.lock().unwrap_or_else(PoisonError::into_inner);
+        let archives = self.archives.lock();
         let archives = archives.iter().map(|(id, failure)| pb::ArchiveStatus {
             id: id.clone(),
             error: failure
@@ -217,7 +218,7 @@ impl AutomaticInstaller {
     }
 
     async fn install_archives(&self, archives: &[RuntimeArchive]) {
-        let results = || self.archives.lock().unwrap_or_else(PoisonError::into_inner);
+        let results = || self.archives.lock();
         results().retain(|id, _| archives.iter().any(|archive| archive.id == *id));
         for archive in archives {
             let failure = results().get(&archive.id).cloned().flatten();

@@ -510,16 +510,13 @@ mod tests {
         let path = dir.path().join("provided.al2").join(MANIFEST);
         write(&path, toml::to_string(&manifest).unwrap().as_bytes()).unwrap();
         let installer = Installer::open(dir.path(), quiet).await.unwrap();
-        let lines = std::sync::Mutex::new(Vec::new());
-        let progress = |line: &str| lines.lock().unwrap().push(line.to_owned());
+        let lines = parking_lot::Mutex::new(Vec::new());
+        let progress = |line: &str| lines.lock().push(line.to_owned());
         assert_eq!(
             installer.install("provided.al2", progress).await.unwrap(),
             InstallOutcome::Present
         );
-        assert_eq!(
-            *lines.lock().unwrap(),
-            ["provided.al2 is installed already"]
-        );
+        assert_eq!(*lines.lock(), ["provided.al2 is installed already"]);
         assert!(installer.install("none", quiet).await.is_err());
     }
 
@@ -594,11 +591,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let first = Installer::open(dir.path(), quiet).await.unwrap();
         let (sender, receiver) = tokio::sync::oneshot::channel();
-        let sender = std::sync::Mutex::new(Some(sender));
+        let sender = parking_lot::Mutex::new(Some(sender));
         let path = dir.path().to_owned();
         let second = tokio::spawn(async move {
             let progress = |line: &str| {
-                if let Some(sender) = sender.lock().unwrap().take() {
+                if let Some(sender) = sender.lock().take() {
                     let _ = sender.send(line.to_owned());
                 }
             };

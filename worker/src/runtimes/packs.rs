@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use hearth_core::ids::MonotonicMs;
 use hearth_node::blocking;
 use hearth_node::clock::SharedClock;
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -35,7 +36,7 @@ pub(crate) struct RuntimePacks {
 /// Locks a mutex. The data behind these locks is always consistent, so a panic elsewhere cannot
 /// have corrupted it.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl RuntimePacks {

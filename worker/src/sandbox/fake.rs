@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::{fmt, io};
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, watch};
 
@@ -149,8 +150,8 @@ impl fmt::Debug for FakeDriver {
     }
 }
 
-fn lock(running: &Mutex<RunningSandboxes>) -> std::sync::MutexGuard<'_, RunningSandboxes> {
-    running.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(running: &Mutex<RunningSandboxes>) -> parking_lot::MutexGuard<'_, RunningSandboxes> {
+    running.lock()
 }
 
 impl FakeDriver {

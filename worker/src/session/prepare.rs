@@ -2,7 +2,7 @@
 //! fetched and unpacked, and the runtime is checked.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_core::function::{FunctionVersion, PackageType};
@@ -10,6 +10,7 @@ use hearth_core::ids::{Version, VersionKey};
 use hearth_node::slots::Slots;
 use hearth_proto::convert::version_key;
 use hearth_proto::internal::v1 as pb;
+use parking_lot::Mutex;
 use pb::worker_report::Report;
 use tokio::sync::mpsc;
 use tracing::{debug, warn};
@@ -60,8 +61,8 @@ impl PrepareTasks {
         }
     }
 
-    fn running(&self) -> std::sync::MutexGuard<'_, HashSet<VersionKey>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    fn running(&self) -> parking_lot::MutexGuard<'_, HashSet<VersionKey>> {
+        self.running.lock()
     }
 
     /// Starts a preparation, unless it has already started.

@@ -13,8 +13,8 @@ use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use aws_lc_rs::hmac;
 use files::EncryptedFile;
@@ -22,6 +22,7 @@ pub(crate) use files::PlainDir;
 use hearth_core::Backoff;
 use hearth_core::ids::VersionKey;
 use hearth_node::NodeEnv;
+use parking_lot::{Mutex, MutexGuard};
 use slots::TemplateSlots;
 
 use self::budget::{MemoryBudget, MemoryReservation};
@@ -93,7 +94,7 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     /// Returns the decrypted form, if it is in memory.
     pub(crate) fn cached(&self) -> Option<Arc<PlainDir>> {
-        self.plain.try_lock().ok()?.clone()
+        self.plain.try_lock()?.clone()
     }
 
     pub(crate) fn discard(&self) {
@@ -135,7 +136,7 @@ pub(crate) struct SnapshotStore {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// Returns the pause after a version's build. It grows, because a build runs the function's code,
@@ -337,7 +338,7 @@ impl SnapshotStore {
     fn reserve_memory(&self, key: &VersionKey, mib: u64) -> io::Result<MemoryReservation> {
         let is_held = |snapshot: &Snapshot| snapshot.cached().is_some();
         self.reserve(&self.memory, key, mib, is_held, |snapshot| {
-            if let Ok(mut plain) = snapshot.plain.try_lock() {
+            if let Some(mut plain) = snapshot.plain.try_lock() {
                 plain.take_if(|plain| Arc::strong_count(plain) == 1);
             }
         })

@@ -1,9 +1,8 @@
 //! The limits of running templates. They count against no concurrency limit, yet each holds its
 //! function's memory for up to 15 minutes.
 
-use std::sync::Mutex;
-
 use hearth_core::ids::AccountId;
+use parking_lot::Mutex;
 
 use super::lock;
 

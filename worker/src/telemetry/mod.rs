@@ -5,11 +5,12 @@
 mod deliver;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hearth_core::tenant::TenantId;
 use hearth_node::clock::SharedClock;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -57,7 +58,7 @@ pub(crate) struct Subscriber {
 
 impl Subscriber {
     fn batcher(&self) -> MutexGuard<'_, Batcher> {
-        self.batcher.lock().unwrap_or_else(PoisonError::into_inner)
+        self.batcher.lock()
     }
 
     fn push(&self, audience: Audience, event: RenderedEvent) {
@@ -146,7 +147,7 @@ impl TelemetryHub {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     fn emit(&self, record: &Record<'_>) {

@@ -29,8 +29,10 @@ use std::fmt::{self, Debug};
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 pub(super) use disk::LogOwner;
 pub use disk::OpenError;
@@ -95,11 +97,11 @@ impl Debug for LogStore {
 
 impl LogStoreInner {
     fn state(&self) -> MutexGuard<'_, LogStoreState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn disk(&self) -> io::Result<LogDatabase> {
-        let disk = self.disk.lock().unwrap_or_else(PoisonError::into_inner);
+        let disk = self.disk.lock();
         disk.clone().ok_or_else(closed)
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_aws_protocol::sigv4::{self, Scope, SecretKey};
@@ -14,6 +14,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use time::OffsetDateTime;
 use tokio::net::TcpListener;
 
@@ -132,7 +133,7 @@ impl Server {
 
     /// Returns the requests since the last call. It fails if one of them had a wrong signature.
     pub(super) fn take_requests(&self) -> Vec<ReceivedRequest> {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         assert!(state.faults.is_empty(), "{:?}", state.faults);
         std::mem::take(&mut state.seen)
     }
@@ -145,7 +146,7 @@ async fn respond(
     let (parts, body) = request.into_parts();
     let body = body.collect().await.unwrap().to_bytes();
     let reply = {
-        let mut state = state.lock().unwrap();
+        let mut state = state.lock();
         match check(&parts, &body) {
             Ok(signed_for) => state.seen.push(ReceivedRequest {
                 parts,

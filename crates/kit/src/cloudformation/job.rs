@@ -2,8 +2,9 @@
 //! service.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
 use super::resource_state::member_of;
@@ -62,15 +63,12 @@ impl ResourceJob<'_> {
     /// Records that the resource has been created, before the further calls that configure it, so
     /// that it is deleted if one of those fails.
     pub fn record_partial(&self, created: &PhysicalResource) {
-        *self.partial.lock().unwrap_or_else(PoisonError::into_inner) = Some(created.clone());
+        *self.partial.lock() = Some(created.clone());
     }
 
     /// Takes the partially created resource.
     pub fn take_partial(&self) -> Option<PhysicalResource> {
-        self.partial
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
+        self.partial.lock().take()
     }
 
     /// Returns a property as text.
@@ -124,7 +122,7 @@ impl ResourceJob<'_> {
     /// Whether an existing resource with the name in `property` belongs to this stack, because the
     /// name is generated or an earlier attempt may have created the resource.
     pub fn is_own(&self, property: &str) -> bool {
-        let partial = self.partial.lock().unwrap_or_else(PoisonError::into_inner);
+        let partial = self.partial.lock();
         self.may_exist || partial.is_some() || self.text(property).is_none()
     }
 

@@ -4,11 +4,12 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Sleep;
 use tonic::service::interceptor::InterceptedService;
@@ -105,7 +106,7 @@ struct ConnectFailure {
 impl LastFailure {
     /// Fails with the last connect error if the pause before the next attempt has not passed yet.
     fn check(&self) -> io::Result<()> {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         if let Some(last) = &mut *last
             && last.pause.as_mut().now_or_never().is_none()
         {
@@ -120,7 +121,7 @@ impl LastFailure {
             kind: error.kind(),
             text: error.to_string(),
         });
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = failure;
+        *self.0.lock() = failure;
     }
 }
 

@@ -79,11 +79,12 @@ fn window(size: crate::config::HumanSize) -> u32 {
 mod tests {
     use std::io;
     use std::net::SocketAddr;
+    use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
-    use std::sync::{Arc, Mutex};
     use std::time::Duration;
 
     use async_trait::async_trait;
+    use parking_lot::Mutex;
     use tokio::io::DuplexStream;
     use tokio::task::JoinHandle;
     use tokio_util::sync::CancellationToken;
@@ -252,7 +253,7 @@ mod tests {
     impl Net for SilentNet {
         async fn connect(&self, _addr: &str) -> io::Result<NetStream> {
             let (own, peer) = tokio::io::duplex(1 << 20);
-            self.peers.lock().unwrap().push(peer);
+            self.peers.lock().push(peer);
             Ok(NetStream::new(own, SocketAddr::from(([127, 0, 0, 1], 1))))
         }
 

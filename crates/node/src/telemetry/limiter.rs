@@ -1,7 +1,8 @@
 //! A rate limit for log lines that clients or failures can cause at any rate.
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::clock::{Clock as _, SystemClock};
 
@@ -46,9 +47,7 @@ pub fn admit_log_line(key: impl Hash) -> Option<u64> {
     let mut hasher = DefaultHasher::new();
     key.hash(&mut hasher);
     let [slot, ..] = hasher.finish().to_le_bytes();
-    let mut window = WINDOWS[usize::from(slot)]
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut window = WINDOWS[usize::from(slot)].lock();
     window.admit(SystemClock.monotonic_ms())
 }
 

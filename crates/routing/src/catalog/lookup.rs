@@ -9,7 +9,7 @@
 //! stale result would lose them. The number of tracked queries and cached results is bounded.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -19,6 +19,7 @@ use hearth_core::error::{Error, ErrorCode};
 use hearth_core::ids::MonotonicMs;
 use hearth_core::name::FunctionRef;
 use hearth_node::clock::SharedClock;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Catalog, FunctionKey, FunctionRecord, not_found};
 use crate::controllers::ControllerClient;
@@ -76,7 +77,7 @@ impl FunctionLookup {
     }
 
     fn slots(&self) -> MutexGuard<'_, HashMap<FunctionKey, LookupState>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock()
     }
 
     /// Returns the function from the catalog, or else from a controller. The controller may know a

@@ -3,7 +3,8 @@
 //! their tombstones in the catalog.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::FunctionKey;
 
@@ -27,7 +28,7 @@ pub(super) struct Tombstones(Mutex<TombstoneGenerations>);
 
 impl Tombstones {
     fn ages(&self) -> MutexGuard<'_, TombstoneGenerations> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Records that the function does not exist as of `index`.

@@ -4,13 +4,14 @@
 //! invocation's client gets.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use hearth_core::ids::{MonotonicMs, NodeId, PoolKey, VersionKey};
 use hearth_node::clock::SharedClock;
 use hearth_proto::internal::v1 as pb;
+use parking_lot::{Mutex, MutexGuard};
 use pb::need_capacity_reply::Outcome as Said;
 
 use super::queue::PermitRequest;
@@ -129,7 +130,7 @@ impl CapacityClient {
     }
 
     fn queries(&self) -> MutexGuard<'_, CapacityQueries> {
-        self.queries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queries.lock()
     }
 
     fn now(&self) -> MonotonicMs {

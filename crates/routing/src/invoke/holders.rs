@@ -3,11 +3,12 @@
 //! permits of each worker.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use hearth_core::ids::{NodeId, PoolKey};
 use hearth_core::rendezvous::WorkerRanking;
 use hearth_core::versions::Pools;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::VersionSettings;
 use super::worker::Worker;
@@ -40,7 +41,7 @@ pub(crate) struct PermitHolders {
 
 impl PermitHolders {
     fn pools(&self) -> MutexGuard<'_, HashMap<PoolKey, ById>> {
-        self.pools.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pools.lock()
     }
 
     /// Records that a worker now holds permits of a pool.

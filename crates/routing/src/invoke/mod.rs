@@ -28,7 +28,7 @@ mod workers;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -43,6 +43,7 @@ use hearth_node::shutdown::Shutdown;
 use hearth_proto::internal::v1 as pb;
 use hearth_records::RecordBuffer;
 use holders::PermitHolders;
+use parking_lot::Mutex;
 pub(crate) use queue::VersionSettings;
 use queue::{AcquireResult, Arrival, SandboxSlot, VersionQueue};
 pub(crate) use quota::Quotas;

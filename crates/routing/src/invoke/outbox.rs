@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use futures::task::AtomicWaker;
 use hearth_core::limits::FRAME_BYTES;
 use hearth_proto::internal::v1::gateway_frame::Frame;
 use hearth_proto::internal::v1::{Cancel, Chunk, GatewayFrame, Invoke};
+use parking_lot::{Mutex, MutexGuard};
 
 /// The maximum number of items in one worker's outbox. Each invocation has at most one item, so
 /// this limits the unsent data when a worker does not read. Further invocations go to other
@@ -76,7 +77,7 @@ pub(crate) struct Outbox {
 
 impl Outbox {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Starts a new stream with `first` as its first frame.

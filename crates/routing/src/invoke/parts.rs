@@ -3,7 +3,7 @@
 //! so a slow client slows down only its own function.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use futures::task::AtomicWaker;
 use hearth_core::limits::FRAME_BYTES;
 use hearth_proto::internal::v1::gateway_frame::Frame;
 use hearth_proto::internal::v1::{self as pb, Credit};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::outbox::Outbox;
 
@@ -64,7 +65,7 @@ struct PartChannel {
 
 impl PartChannel {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -3,12 +3,13 @@
 //! ask for. The task exits when no invocation waits.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hearth_core::ids::{MonotonicMs, VersionKey};
 use hearth_proto::internal::v1::StartSandboxes;
+use parking_lot::MutexGuard;
 
 use super::capacity::CapacityOutcome;
 use super::queue::{PermitRequest, QueuePlan, VersionQueue};
@@ -115,7 +116,7 @@ impl Invoker {
     }
 
     pub(super) fn active(&self) -> MutexGuard<'_, HashMap<VersionKey, Arc<VersionQueue>>> {
-        self.active.lock().unwrap_or_else(PoisonError::into_inner)
+        self.active.lock()
     }
 
     /// Returns the time after which a queue is checked again even without any change.

@@ -7,9 +7,9 @@
 //! This module does not limit the number of invocations in flight. The workers' permits do that.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hearth_core::function::Function;
 use hearth_core::ids::{AccountId, MonotonicMs, PoolKey, Version};
@@ -18,6 +18,7 @@ use hearth_core::limits::{
 };
 use hearth_core::name::FunctionName;
 use hearth_proto::internal::v1 as pb;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::capacity::REJECTION_TTL_MS;
 use super::{InvokeError, VersionSettings};
@@ -321,7 +322,7 @@ pub(crate) struct Quotas(Mutex<QuotaState>);
 
 impl Quotas {
     fn known(&self) -> MutexGuard<'_, QuotaState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns the settings of a function's version as the catalog has it now. `memory_mib` is the

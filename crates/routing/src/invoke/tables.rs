@@ -3,14 +3,15 @@
 //! estimate. This module only tracks state and makes no decisions.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
 use hearth_core::ids::{MonotonicMs, PoolKey};
 use hearth_core::versions::Pools;
 use hearth_core::worker_health::WorkerHealth;
+use parking_lot::Mutex;
 
 use crate::rules::placement::StartCapacity;
 use crate::rules::rate::RemoteCountTracker;
@@ -74,7 +75,7 @@ impl PoolSlot {
     /// ones came from other gateways.
     pub(crate) fn on_admitted(&self, admitted: u64) -> u64 {
         let local = self.local.load(Relaxed);
-        let mut others = self.others.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut others = self.others.lock();
         others.on_report(admitted, local)
     }
 

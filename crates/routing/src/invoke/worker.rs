@@ -3,9 +3,9 @@
 //! worker is chosen.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Bytes, BytesMut};
 use hearth_core::ids::{Incarnation, MonotonicMs, NodeId};
@@ -14,6 +14,7 @@ use hearth_core::provider::Labels;
 use hearth_core::versions::Pools;
 use hearth_core::worker_health::ResponseStats;
 use hearth_proto::internal::v1 as pb;
+use parking_lot::{Mutex, MutexGuard};
 use pb::gateway_frame::Frame;
 use tokio::sync::oneshot;
 
@@ -153,15 +154,11 @@ impl Worker {
 
     /// Locks the statistics of the worker's responses on its stream.
     pub(super) fn response_tracker(&self) -> MutexGuard<'_, ResponseStats> {
-        self.response_stats
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.response_stats.lock()
     }
 
     fn in_flight(&self) -> MutexGuard<'_, HashMap<u64, PendingInvocation>> {
-        self.in_flight
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.in_flight.lock()
     }
 
     /// Assigns `invoke.id` and sends the invocation. Returns a handle that yields the reply.

@@ -2,7 +2,7 @@
 //! any more.
 
 use std::collections::HashSet;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use hearth_core::ids::{AccountId, Incarnation, NodeId, VersionKey};
 use hearth_core::isolation::may_store_records;
@@ -79,10 +79,7 @@ impl Invoker {
             workers
         });
         let token = self.parts.shutdown.token().child_token();
-        self.streams
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(worker.id, token.clone());
+        self.streams.lock().insert(worker.id, token.clone());
         stream::spawn(self, &worker, &self.parts.shutdown, token);
     }
 
@@ -115,11 +112,7 @@ impl Invoker {
 
     /// Removes a worker and closes its stream.
     pub(crate) fn remove_worker(&self, id: NodeId) {
-        let token = self
-            .streams
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(&id);
+        let token = self.streams.lock().remove(&id);
         if let Some(token) = token {
             token.cancel();
         }
@@ -185,7 +178,7 @@ impl Invoker {
             .metrics
             .queues
             .set(i64::try_from(self.queues.len()).unwrap_or(i64::MAX));
-        let active = self.active.lock().unwrap_or_else(PoisonError::into_inner);
+        let active = self.active.lock();
         let waiting: usize = active.values().map(|queue| queue.waiting()).sum();
         self.parts
             .metrics
@@ -326,7 +319,7 @@ mod tests {
         };
         clock.advance_ms(1_000);
         assert!(!is_woken(), "nobody waits");
-        let mut active = invoker.active.lock().unwrap();
+        let mut active = invoker.active.lock();
         active.insert(key(), Arc::clone(&queue));
         drop(active);
         assert!(is_woken());

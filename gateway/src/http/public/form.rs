@@ -3,9 +3,9 @@
 //! becomes a multipart upload.
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -21,6 +21,7 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use multer::{Field, Multipart};
+use parking_lot::Mutex;
 
 use super::AnonymousClient;
 use crate::app::App;
@@ -78,10 +79,7 @@ impl FormRequest<'_> {
         let field_memory = &Mutex::new(Some(memory.empty_share()));
         let allowance = &AtomicUsize::new(FIELDS_MAX_BYTES);
         let frames = frames(body, allowance, app.options.body_idle_timeout.0).map(|frame| {
-            let (frame, share) = (
-                frame?,
-                field_memory.lock().unwrap_or_else(PoisonError::into_inner),
-            );
+            let (frame, share) = (frame?, field_memory.lock());
             let is_charged = share.as_ref().is_none_or(|share| share.grow(frame.len()));
             is_charged.then_some(frame).ok_or_else(too_busy)
         });
@@ -114,7 +112,7 @@ impl FormRequest<'_> {
             headers: fields.headers()?,
         };
         request.authorize(&**app, &cx).await?;
-        *field_memory.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *field_memory.lock() = None;
         let file = FileReader {
             field: file,
             allowance,

@@ -57,7 +57,7 @@ impl Catalog for SharedController {
         &self,
         _request: Request<pb::WatchCatalogRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let functions = self.0.functions.lock().unwrap();
+        let functions = self.0.functions.lock();
         let snapshot = pb::CatalogUpdate {
             index: 1,
             restart: true,

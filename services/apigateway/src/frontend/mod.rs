@@ -273,11 +273,12 @@ fn plain(status: StatusCode, message: &str, error: &'static str) -> Response<Byt
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     use bytes::Bytes;
     use hearth_kit::{Context, InMemoryPlatform, InvocationOutput, run};
     use http::{Request, Response};
+    use parking_lot::Mutex;
     use serde_json::{Value, json};
 
     use crate::tests::{call, merged, platform};
@@ -471,7 +472,7 @@ mod tests {
         memory.function(&authorizer, move |event| {
             let event: Value = serde_json::from_slice(event).unwrap();
             let token = event["authorizationToken"].as_str().unwrap().to_owned();
-            log.lock().unwrap().push(event["methodArn"].clone());
+            log.lock().push(event["methodArn"].clone());
             let effect = if token == "good" { "Allow" } else { "Deny" };
             let statement =
                 json!({ "Action": "execute-api:Invoke", "Effect": effect, "Resource": "*" });
@@ -524,14 +525,14 @@ mod tests {
                 "{token}"
             );
         }
-        request.lock().unwrap().clear();
+        request.lock().clear();
         for _ in 0..2 {
             let event = json_of(&get("good"));
             let described = json!({ "principalId": "me", "n": "5", "integrationLatency": 0 });
             assert_eq!(event["requestContext"]["authorizer"], described);
         }
         let arn = format!("arn:aws:execute-api:us-east-1:123456789012:{api}/dev/GET/a");
-        assert_eq!(*request.lock().unwrap(), [arn]);
+        assert_eq!(*request.lock(), [arn]);
     }
 
     #[test]

@@ -1,9 +1,8 @@
 //! The endpoint-related lines in the log of a test invocation. Other requests have no such log.
 
-use std::sync::{Mutex, PoisonError};
-
 use bytes::Bytes;
 use http::HeaderMap;
+use parking_lot::Mutex;
 use serde_json::{Map, Value};
 
 use super::event;
@@ -19,7 +18,7 @@ pub(super) struct TestInvokeLog(Mutex<(Vec<String>, u64)>);
 impl TestInvokeLog {
     /// Removes and returns the lines.
     pub(super) fn take(&self) -> Vec<String> {
-        let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut noted = self.0.lock();
         std::mem::take(&mut noted.0)
     }
 }
@@ -40,7 +39,7 @@ impl Exchange<'_> {
             ),
             format!("Sending request to {uri}"),
         ];
-        let mut noted = noted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut noted = noted.lock();
         noted.0.extend(lines);
         noted.1 = self.cx.platform.unix_ms();
     }
@@ -50,7 +49,7 @@ impl Exchange<'_> {
         let Some(TestInvokeLog(noted)) = &self.notes else {
             return;
         };
-        let mut noted = noted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut noted = noted.lock();
         let latency = self.cx.platform.unix_ms().saturating_sub(noted.1);
         noted.0.extend([
             format!("Received response. Status: {status}, Integration latency: {latency} ms"),

@@ -3,8 +3,8 @@
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-api-usage-plans.html>
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::exchange::Exchange;
@@ -64,7 +64,7 @@ impl TokenBucket {
 
 impl RateLimiters {
     fn is_slow_enough(&self, key: String, rate: RateLimit, now_ms: u64) -> bool {
-        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.buckets.lock();
         if buckets.len() >= METERS_MAX {
             // Evict buckets that have been idle for a minute. At any practical rate they are full
             // again, so no state is lost.

@@ -2,10 +2,10 @@
 //! buckets. Every change to the stage resets it.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hearth_apigateway_shared::authorizer::AuthorizerCache;
 use hearth_apigateway_shared::jwt::IssuerKeyCache;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::settings::Throttle;
 
@@ -19,7 +19,7 @@ pub(crate) struct StageCache {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl StageCache {

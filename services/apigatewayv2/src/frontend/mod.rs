@@ -203,11 +203,12 @@ fn write(cx: &Context, api: &str, stage: &StageView, line: &str, response: &Resp
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     use bytes::Bytes;
     use hearth_kit::{InvocationOutput, run};
     use http::{Request, Response};
+    use parking_lot::Mutex;
     use serde_json::{Value, json};
 
     use crate::tests::Cluster;
@@ -227,7 +228,7 @@ mod tests {
             let event = Arc::new(Mutex::new(Value::Null));
             let seen = Arc::clone(&event);
             cluster.memory.function(FUNCTION, move |payload| {
-                *seen.lock().unwrap() = serde_json::from_slice(payload).unwrap();
+                *seen.lock() = serde_json::from_slice(payload).unwrap();
                 InvocationOutput {
                     payload: Bytes::from_static(response.as_bytes()),
                     is_error: response.contains("errorMessage"),
@@ -293,7 +294,7 @@ mod tests {
         }
 
         fn event(&self) -> Value {
-            self.event.lock().unwrap().clone()
+            self.event.lock().clone()
         }
     }
 
@@ -505,7 +506,7 @@ mod tests {
         site.cluster.memory.function(authorizer, move |payload| {
             let event: Value = serde_json::from_slice(payload).unwrap();
             let is_authorized = event["identitySource"] == json!(["good"]);
-            seen.lock().unwrap().push(event);
+            seen.lock().push(event);
             let response = json!({"isAuthorized": is_authorized, "context": {"n": 1}});
             InvocationOutput {
                 payload: response.to_string().into(),
@@ -540,13 +541,13 @@ mod tests {
             site.event()["requestContext"]["authorizer"],
             json!({"lambda": {"n": 1}})
         );
-        let invocation_count = || invocations.lock().unwrap().len();
+        let invocation_count = || invocations.lock().len();
         assert_eq!(
             invocation_count(),
             2,
             "the second good request used the response to the first"
         );
-        let event = invocations.lock().unwrap()[0].clone();
+        let event = invocations.lock()[0].clone();
         assert_eq!(
             (&event["type"], &event["routeKey"]),
             (&json!("REQUEST"), &json!("GET /a"))

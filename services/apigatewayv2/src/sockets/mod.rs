@@ -300,7 +300,7 @@ async fn run_integration(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     use bytes::Bytes;
     use futures::channel::mpsc;
@@ -309,6 +309,7 @@ mod tests {
     use futures::{SinkExt as _, StreamExt as _};
     use hearth_kit::{InvocationOutput, Message, Socket, WebSocketUpgrade};
     use http::{Method, Request, Response};
+    use parking_lot::Mutex;
     use serde_json::{Value, json};
 
     use crate::tests::Cluster;
@@ -323,7 +324,7 @@ mod tests {
         cluster.memory.function(FUNCTION, move |payload| {
             let event: Value = serde_json::from_slice(payload).unwrap();
             let body = event["body"].as_str().unwrap_or_default().to_owned();
-            seen.lock().unwrap().push(event);
+            seen.lock().push(event);
             InvocationOutput {
                 payload: json!({"statusCode": 200, "body": body}).to_string().into(),
                 is_error: false,
@@ -393,7 +394,7 @@ mod tests {
             .extensions_mut()
             .remove::<WebSocketUpgrade>()
             .unwrap();
-        let connected = events.lock().unwrap()[0].clone();
+        let connected = events.lock()[0].clone();
         assert_eq!(connected["queryStringParameters"], json!({"token": "1"}));
         let context = &connected["requestContext"];
         assert_eq!(
@@ -440,7 +441,7 @@ mod tests {
             ),
             (410, &"GoneException".parse().unwrap())
         );
-        let events = events.lock().unwrap();
+        let events = events.lock();
         let kinds: Vec<_> = events
             .iter()
             .map(|event| event["requestContext"]["eventType"].clone())

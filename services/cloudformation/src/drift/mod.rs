@@ -5,11 +5,11 @@
 mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 
 use futures::{FutureExt as _, StreamExt as _};
 use hearth_kit::cloudformation::{Difference, ResourceJob, StackInfo, compare, text};
 use hearth_kit::{CallError, Context, Error, StoredDocument, page, timestamp};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

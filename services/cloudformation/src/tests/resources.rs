@@ -1,6 +1,6 @@
 //! Resources that stacks do not create themselves: taken names, imports and custom resources.
 
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use futures::executor::block_on;
@@ -10,6 +10,7 @@ use hearth_kit::{
     Context, DocumentType as _, InMemoryPlatform, SerializedOutput, Service, StoredDocument,
 };
 use http::{Method, Request, Response};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::documents::{ChangeSet, DeletedStack, Event, Resource, Stack};
@@ -46,7 +47,7 @@ fn platform() -> (Context, Requests) {
     // The fake S3 server returns 200 for every request, so every bucket appears to exist already.
     let memory = InMemoryPlatform::serving(1_000_000, services, move |_, request| {
         let place = (request.method().clone(), request.uri().to_string());
-        seen.lock().unwrap().push(place);
+        seen.lock().push(place);
         Response::new(Bytes::new())
     });
     (memory.context(&"123456789012".parse().unwrap()), requests)
@@ -66,7 +67,7 @@ fn a_taken_bucket_stays_as_it_was() {
         let bucket =
             json!({ "B": { "Type": "AWS::S3::Bucket", "Properties": { "BucketName": "b" } } });
         assert_eq!(create(&cx, bucket).await, "ROLLBACK_COMPLETE");
-        let requests = requests.lock().unwrap();
+        let requests = requests.lock();
         let changes = requests
             .iter()
             .filter(|(method, _)| ![Method::HEAD, Method::GET].contains(method));
@@ -81,7 +82,7 @@ fn a_setting_that_the_server_lacks_is_named_and_leaves_no_bucket() {
         let state = Arc::clone(&exists);
         let service = crate::service().with_provider(&hearth_storage_resources::PROVIDER);
         let memory = InMemoryPlatform::serving(1_000_000, vec![service], move |_, request| {
-            let mut exists = state.lock().unwrap();
+            let mut exists = state.lock();
             let status = match (request.method().as_str(), request.uri().query()) {
                 (_, Some("cors")) => 501,
                 (method @ ("PUT" | "DELETE"), None) => {
@@ -101,7 +102,7 @@ fn a_setting_that_the_server_lacks_is_named_and_leaves_no_bucket() {
         let events = call(&cx, "DescribeStackEvents", json!({ "StackName": "s" })).await;
         let events = json!(events).to_string();
         assert!(events.contains("does not implement CorsConfiguration"));
-        assert!(!*exists.lock().unwrap());
+        assert!(!*exists.lock());
     });
 }
 

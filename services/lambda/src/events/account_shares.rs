@@ -2,11 +2,12 @@
 //! not enough, because an account can spread its events over many functions.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use hearth_core::events::FunctionKey;
 use hearth_core::ids::AccountId;
 use hearth_routing::{AccountShares, Budget, BudgetShare};
+use parking_lot::{Mutex, MutexGuard};
 
 /// The maximum number of functions that are remembered as blocked. Events of further functions are
 /// leased and returned.
@@ -51,7 +52,7 @@ impl EventShares {
     }
 
     fn blocked(&self) -> MutexGuard<'_, BTreeMap<FunctionKey, usize>> {
-        self.blocked.lock().unwrap_or_else(PoisonError::into_inner)
+        self.blocked.lock()
     }
 
     fn reserve(&self, account: &AccountId, kib: usize) -> Option<[BudgetShare; 2]> {

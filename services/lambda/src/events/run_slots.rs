@@ -2,12 +2,13 @@
 //! another event completes. The rule is in `crate::events::adaptive_limit`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_core::events::FunctionKey;
 use hearth_core::ids::MonotonicMs;
 use hearth_node::clock::SharedClock;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::events::adaptive_limit::{AdaptiveLimits, FreeCapacity, PROBE_MS};
@@ -116,7 +117,7 @@ impl RunSlots {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Waits for the run slot of an event.

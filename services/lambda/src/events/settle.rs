@@ -3,13 +3,14 @@
 //! renews the leases of long attempts.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_core::error::ErrorCode;
 use hearth_core::ids::{MonotonicMs, UnixMs};
 use hearth_core::messages::{LeaseId, MessageChange, MessageStep};
 use hearth_node::clock::SharedClock;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
@@ -56,7 +57,7 @@ pub(super) struct ActiveLeases(Mutex<HashMap<u64, LeaseState>>);
 
 impl ActiveLeases {
     fn leases(&self) -> MutexGuard<'_, HashMap<u64, LeaseState>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Starts renewing a lease. The renewals stop when the event is settled, or earlier if the

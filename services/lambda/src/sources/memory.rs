@@ -8,9 +8,10 @@
 //! may use a larger budget.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use hearth_core::ids::AccountId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// The budget for all records, in KiB.
@@ -66,7 +67,7 @@ pub(crate) struct BatchMemoryBudget {
 
 impl BatchMemoryBudget {
     fn taken(&self) -> MutexGuard<'_, MemoryUsage> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+        self.taken.lock()
     }
 
     /// Waits for room for a batch that is not received yet. `is_first` says whether the reader has

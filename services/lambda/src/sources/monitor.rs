@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::{Mutex, PoisonError};
 
 use hearth_core::ids::{AccountId, MonotonicMs};
 use hearth_kit::MetricScope;
+use parking_lot::Mutex;
 use tracing::warn;
 
 use super::EventSource;
@@ -52,10 +52,7 @@ impl SourceMonitor {
         let Some(metrics) = &self.metrics else {
             return;
         };
-        let values = metrics
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .observe(activity);
+        let values = metrics.lock().observe(activity);
         let of_function: [&[(&str, &str)]; 2] = [&[], &[("FunctionName", self.receiver.as_str())]];
         let of_mapping: [&[(&str, &str)]; 1] = [&[("EventSourceMappingUUID", self.id.as_str())]];
         let (counters, now_ms) = (
@@ -83,7 +80,7 @@ impl SourceMonitor {
     /// Logs a problem with its cause, at a limited rate.
     pub(super) fn warn(&self, events: &EventRunner, what: &'static str, cause: &dyn Display) {
         let now = events.functions.now();
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged.lock();
         if logged
             .get(what)
             .is_none_or(|at| now.since(*at) >= LOG_EVERY_MS)

@@ -10,7 +10,7 @@
 //! often. A throttle does not count as one of these receives: the batch waits here for as long as
 //! it is hidden, and nothing more is received until the batch has its next run slot.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_aws_client::ServiceError;
@@ -24,6 +24,7 @@ use hearth_records::TraceHeader;
 use hearth_routing::InvocationOrigin;
 use hearth_routing::lineage;
 use hearth_routing::lineage::LineageId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
@@ -143,7 +144,7 @@ impl Reader {
     }
 
     fn polls(&self) -> MutexGuard<'_, PollState> {
-        self.polls.lock().unwrap_or_else(PoisonError::into_inner)
+        self.polls.lock()
     }
 
     /// Reads the queue until `stop` is cancelled, then waits for the batches that were already

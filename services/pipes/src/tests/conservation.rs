@@ -3,7 +3,7 @@
 //! loops around them are not, because the readers need a cluster.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -21,6 +21,7 @@ use hearth_lambda::mapping::stream::{
     ShardLanes, ShardProgress, StreamRules,
 };
 use http::{Response, StatusCode};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::{FUNCTION, QUEUE, ROLE, STREAM, fake_service};
@@ -83,7 +84,7 @@ impl Delivered {
         let numbers = numbers(request);
         let is_accepted = !numbers.contains(&POISON);
         if is_accepted {
-            self.0.lock().unwrap().extend(numbers);
+            self.0.lock().extend(numbers);
         }
         is_accepted
     }
@@ -377,7 +378,7 @@ fn check(source: &str, receiver: Receiver, workload: &Workload, failing_call: Op
     } else {
         scenario.read_stream(source, workload)
     };
-    let delivered = delivered.0.lock().unwrap();
+    let delivered = delivered.0.lock();
     let case = format!("{source} to {receiver:?}, failing call {failing_call:?}: {ledger:?}");
     let places = [
         &*delivered,

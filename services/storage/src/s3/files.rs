@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -14,6 +14,7 @@ use futures::StreamExt as _;
 use futures::stream::Fuse;
 use hearth_node::blocking;
 use hearth_node::random::SharedRandom;
+use parking_lot::{Mutex, MutexGuard};
 use s3s::checksum::ChecksumHasher;
 use s3s::dto::{Checksum, ChecksumType, StreamingBlob};
 use s3s::stream::ByteStream as _;
@@ -218,7 +219,7 @@ impl FileStore {
     }
 
     fn deferred(&self) -> MutexGuard<'_, Option<Vec<String>>> {
-        self.deferred.lock().unwrap_or_else(PoisonError::into_inner)
+        self.deferred.lock()
     }
 
     pub(super) fn defer_deletions(&self) -> Option<DeferredDeletions> {

@@ -4,8 +4,8 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use tracing::warn;
 
@@ -30,7 +30,7 @@ impl Ballast {
     }
 
     fn resize(&self, change: impl FnOnce(&File, u64) -> io::Result<()>) {
-        let _resizing = self.resizing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _resizing = self.resizing.lock();
         let file = OpenOptions::new()
             .write(true)
             .create(true)

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -15,6 +15,7 @@ use hearth_controller::raft::storage::{
     Files, LogChange, LogEngine, LogKey, LogValues, StateChange, StateEngine, StateEntries,
     StateView, Storage,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::rng::SimRng;
 
@@ -141,7 +142,7 @@ impl SimDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn set_sync_max_ms(&self, sync_max_ms: u64) {

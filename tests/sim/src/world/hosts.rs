@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hearth_controller::Controller;
 use hearth_core::ids::NodeId;
@@ -13,6 +13,7 @@ use hearth_node::config::HumanDuration;
 use hearth_node::random::SeededRandom;
 use hearth_worker::sandbox::driver::ExitStatus;
 use hearth_worker::sandbox::fake::{FakeDriver, FakeSandbox};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::clock::SimClock;
 use super::disk::SimDisk;
@@ -51,7 +52,7 @@ pub(crate) struct ControllerProcess {
 
 impl ControllerHandle {
     pub(crate) fn inside(&self) -> MutexGuard<'_, ControllerProcess> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,9 +1,10 @@
 //! The open-loop load: invocations and metadata calls that are sent without waiting for responses.
 //! The probes of the healed cluster are started from here too.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 
 use super::client::{self, ClientResponse};
@@ -52,7 +53,7 @@ impl Phase {
 
 impl SharedPhase {
     pub(crate) fn phase(&self) -> MutexGuard<'_, Phase> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     async fn until(&self, done: impl Fn(&Phase) -> bool) {

@@ -12,13 +12,14 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::thread::{JoinHandle, Thread};
 use std::time::Duration;
 
 use hearth_node::disk::DiskBudget;
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::scratch::ScratchImage;
 use crate::rules::scratch_ceiling::{ImageState, Totals, limit_bytes};
@@ -33,7 +34,7 @@ const PAUSE_IDLE: Duration = Duration::from_secs(1);
 const RUNNING: u64 = u64::MAX;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// The ceilings of a worker's images, and the thread that adjusts them.

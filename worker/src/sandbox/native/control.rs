@@ -7,10 +7,11 @@ use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use nix::sched::{CloneFlags, setns};
+use parking_lot::{Mutex, MutexGuard};
 use socket2::{Domain, Type};
 use tokio::net::TcpSocket;
 use tokio::sync::{oneshot, watch};
@@ -98,11 +99,11 @@ impl Sandbox {
     }
 
     fn group(&self) -> MutexGuard<'_, Option<OwnedGroup>> {
-        self.group.lock().unwrap_or_else(PoisonError::into_inner)
+        self.group.lock()
     }
 
     fn scratch(&self) -> MutexGuard<'_, Option<OwnedScratch>> {
-        self.scratch.lock().unwrap_or_else(PoisonError::into_inner)
+        self.scratch.lock()
     }
 
     /// Runs `action` on the group. Returns `default` if there is no group.

@@ -4,8 +4,8 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use async_trait::async_trait;
@@ -13,6 +13,7 @@ use hearth_core::limits::MEMORY_MIN_MIB;
 use hearth_core::vpc::{Interface, Subnet};
 use hearth_node::disk::DiskSpace;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use parking_lot::Mutex;
 use tokio::net::unix::pipe::Receiver;
 
 use super::cgroup::{self, CgroupHierarchy, JoinDescriptors, Limits};
@@ -143,10 +144,7 @@ impl NativeDriver {
     }
 
     fn parts(&self) -> Option<Arc<PartPools>> {
-        self.parts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.parts.lock().clone()
     }
 
     /// Returns the spawner. Starts a new one if the last one died.
@@ -461,11 +459,7 @@ impl Driver for NativeDriver {
     }
 
     async fn shutdown(&self) {
-        let parts = self
-            .parts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let parts = self.parts.lock().take();
         let parts = parts.and_then(Arc::into_inner);
         if let Some(egress) = parts.and_then(|parts| parts.egress) {
             // The result can be ignored, because `remove` itself logs a warning about anything that
@@ -476,11 +470,7 @@ impl Driver for NativeDriver {
         if let Some(client) = client {
             client.close().await;
         }
-        let cleaner = self
-            .cleaner
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let cleaner = self.cleaner.lock().take();
         if let Some(cleaner) = cleaner {
             // This wait is bounded, because the cleaner thread gives up on each busy cgroup after a
             // while and then exits.

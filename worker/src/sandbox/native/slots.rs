@@ -1,7 +1,9 @@
 //! The slots of the running sandboxes. A slot's number determines the sandbox's range of host uids.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// All slots of a driver.
 #[derive(Debug, Clone)]
@@ -34,12 +36,12 @@ impl SlotPool {
 
     /// Returns the number of slots.
     pub(in crate::sandbox) fn limit(&self) -> usize {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).limit as usize
+        self.0.lock().limit as usize
     }
 
     /// Acquires a slot. Returns `None` when all are in use.
     pub(in crate::sandbox) fn take(&self) -> Option<Slot> {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         let number = match state.free.pop_first() {
             Some(number) => number,
             None if state.fresh < state.limit => {
@@ -57,12 +59,7 @@ impl SlotPool {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.slots
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .free
-            .insert(self.number);
+        self.slots.0.lock().free.insert(self.number);
     }
 }
 

@@ -3,12 +3,12 @@
 //! prepares code. Both serve the catalog and code.
 
 use std::pin::Pin;
-use std::sync::Mutex;
 
 use futures::Stream;
 use hearth_core::ids::VersionKey;
 use hearth_proto::convert::encode_function;
 use hearth_proto::internal::v1 as pb;
+use parking_lot::Mutex;
 use pb::blob_peer_server::{BlobPeer, BlobPeerServer};
 use pb::catalog_server::{Catalog as CatalogApi, CatalogServer};
 use pb::worker_order::Order;
@@ -64,7 +64,7 @@ impl WorkerRegistry for FakeController {
                 .unwrap();
             return Ok(Response::new(Box::pin(ReceiverStream::new(orders))));
         }
-        *self.order_sender.lock().unwrap() = Some(order_sender.clone());
+        *self.order_sender.lock() = Some(order_sender.clone());
         let received = self.received.clone();
         let mut reports = request.into_inner();
         let over = CancellationToken::new();
@@ -288,7 +288,7 @@ async fn worker_and_leader(dir: &std::path::Path) -> (Worker, LeaderHandle, Vers
     );
     assert_eq!(register.addr, worker.addr.to_string());
     assert_eq!(register.runtimes, ["fake"]);
-    let order_sender = order_sender.lock().unwrap().clone().unwrap();
+    let order_sender = order_sender.lock().clone().unwrap();
     let leader = LeaderHandle {
         order_sender,
         received: reports,
