@@ -17,6 +17,13 @@ fail() {
   exit 2
 }
 
+# Exits because this machine lacks something that only the user can provide. `make test SUITE=release` reports that as not run.
+UNAVAILABLE=77
+unavailable() {
+  echo "$*" >&2
+  exit $UNAVAILABLE
+}
+
 has() { command -v "$1" >/dev/null; }
 
 # Asks for sudo's password now, and keeps it valid until this script exits, so that scripts/as-root never asks after a long build.
@@ -52,6 +59,8 @@ profile_flag() { [ "$PROFILE" != release ] || echo --release; }
 
 # Installs the tools, builds Hearth, and installs CRIU, gVisor and the two runtimes that nearly all tests use.
 prepare() {
+  [ -z "${is_prepared-}" ] || return 0
+  is_prepared=yes
   authorize_sudo
   run scripts/setup
   if [ "$PROFILE" = release ]; then build_release; else build_debug; fi

@@ -15,6 +15,14 @@ if os.environ.get("HEARTH_TEST_STORAGE_ROLE"):
     harness.Cluster = storage_role.RoleCluster
 
 
+def pytest_terminal_summary(terminalreporter):
+    """Adds the skipped tests to the report of scripts/test."""
+    if path := os.environ.get("HEARTH_SKIPPED"):
+        with open(path, "a") as file:
+            for report in terminalreporter.stats.get("skipped", []):
+                print(f"{report.nodeid}: {report.longrepr[2].removeprefix('Skipped: ')}", file=file)
+
+
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory):
     cluster = harness.Cluster(tmp_path_factory.mktemp("one")).start()

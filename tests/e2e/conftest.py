@@ -1,10 +1,20 @@
 """Fixtures that several test files of different services share."""
 
+import collections
 import shutil
 
 import pytest
 
 from support.sdks import BUILD_SECONDS, NODE, OUT, SOURCES, needed, run
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config, items):
+    """Parallel runs start with the files that take longest, so that no process is still busy when the others are done."""
+    if hasattr(config, "workerinput"):
+        counts = collections.Counter(item.path for item in items)
+        long = {item.path for item in items if item.get_closest_marker("long")}
+        items.sort(key=lambda item: (item.path not in long, -counts[item.path], item.path))
 
 
 @pytest.fixture(scope="module")

@@ -5,7 +5,6 @@ import contextlib
 import glob
 import http.client
 import io
-import itertools
 import json
 import os
 import pathlib
@@ -49,9 +48,15 @@ def until(condition, what, timeout=60.0, every=0.02):
     raise AssertionError(f"not within {timeout} s: {what}; last error: {last!r}")
 
 
-# Tests that run at the same time begin far apart.
-SIDE = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % 2
-PORTS = itertools.count(10_000 + 2_500 * SIDE + random.randrange(1_500))
+def own_ports():
+    """This test process's share of the ports from 10000 to 14999. It starts at random, because two runs may overlap."""
+    count = 5_000 // int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", 1))
+    first = 10_000 + count * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % 5_000
+    start = random.randrange(count)
+    return iter([first + (start + offset) % count for offset in range(count)])
+
+
+PORTS = own_ports()
 
 
 def free_port():
@@ -64,6 +69,7 @@ def free_port():
             except OSError:
                 continue
         return port
+    raise AssertionError("this process has used all its ports: lower TEST_JOBS")
 
 
 def zipped(files):
