@@ -82,6 +82,7 @@ def deploy(cluster, name):
     assert status() == "DELETE_COMPLETE", name
 
 
+@pytest.mark.long
 def test_applications_deploy_as_they_are(applications):
     with concurrent.futures.ThreadPoolExecutor(int(os.environ.get("HEARTH_APPS_AT_ONCE", 2))) as pool:
         running = [pool.submit(deploy, applications, name) for name in TEMPLATES]

@@ -34,7 +34,7 @@ def total(cloudwatch, namespace, metric, **dimensions):
     return sum(response["MetricDataResults"][0]["Values"])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_alarm_on_a_functions_metric_reaches_a_queue(cluster, client, name):
     cloudwatch, sns, sqs = (cluster.client(service=service) for service in ("cloudwatch", "sns", "sqs"))
     create(client, name, {"app.py": APP})
@@ -88,7 +88,7 @@ def test_an_alarm_on_a_functions_metric_reaches_a_queue(cluster, client, name):
     )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_stack_has_alarms_and_leaves_none(cluster, name):
     cloudwatch, stacks = (cluster.client(service=service) for service in ("cloudwatch", "cloudformation"))
 

@@ -323,7 +323,7 @@ def cleanup():
             one.stop()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup):
     old, file = cleanup(Cluster(tmp_path / "old")).start(), tmp_path / "backup.tar"
     api, pool = Services(old), concurrent.futures.ThreadPoolExecutor(8)

@@ -139,6 +139,7 @@ def test_the_commands_of_the_readme_work(reader):
     assert '"Hello from hello"' in reader.follow(ROOT / "README.md")
 
 
+@pytest.mark.long
 def test_the_commands_of_the_start_pages_work(reader):
     first = START / "getting-started.md"
     printed = reader.follow(first)

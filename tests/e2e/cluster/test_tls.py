@@ -473,7 +473,7 @@ def test_certificates_are_renewed_under_load_without_a_failed_request(tmp_path):
         cluster.stop()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_ca_is_replaced_under_load_without_a_failed_request(tmp_path):
     cluster = Cluster(tmp_path / "c", controllers=3, workers=2, gateways=1, extra=FREQUENT_CHECKS).start()
     try:
