@@ -15,9 +15,6 @@ mod tests {
     #[ignore = "a measurement"]
     #[expect(clippy::disallowed_methods, reason = "measures the real clock")]
     async fn a_start_takes_about_a_millisecond() {
-        if !is_root() {
-            return;
-        }
         let images = tempfile::tempdir().unwrap();
         let plain = TestBench::new().await;
         let imaged =
@@ -69,9 +66,6 @@ mod tests {
     #[expect(clippy::disallowed_methods, reason = "measures the real clock")]
     async fn a_thaw_takes_microseconds() {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let script = "import socket; s = socket.create_connection(('127.0.0.1', 9001))\nwhile True: s.sendall(s.recv(1))";
         let mut sandbox = bench.start(&["/usr/bin/python3", "-I", "-c", script]).await;

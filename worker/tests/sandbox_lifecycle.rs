@@ -19,7 +19,7 @@ mod tests {
     fn processes_with(argument: &str) -> Vec<i32> {
         let mut found = Vec::new();
         for entry in fs::read_dir("/proc").unwrap().flatten() {
-            let line = fs::read(entry.path().join("cmdline")).unwrap_or_default();
+            let line = fs::read(entry.path().join("cmdline")).unwrap_or_else(|_| Vec::new());
             if line
                 .split(|byte| *byte == 0)
                 .any(|word| word == argument.as_bytes())
@@ -43,9 +43,6 @@ mod tests {
 
     #[tokio::test]
     async fn a_program_is_in_the_group_that_limits_it() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let mark = format!("1000.{}", unique("0").replace('-', ""));
         let sandbox = bench.start(&["/bin/sleep", &mark]).await;
@@ -89,9 +86,6 @@ mod tests {
     /// With 600 sandboxes the spawner holds more descriptors than a function may have.
     #[tokio::test]
     async fn the_six_hundredth_sandbox_starts_like_the_first() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let mut sandboxes = Vec::new();
         for _ in 0..600 {
@@ -120,9 +114,6 @@ mod tests {
 
     #[tokio::test]
     async fn kill_takes_every_process_also_daemons_and_frozen_ones() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let mark = format!("1000.{}", unique("0").replace('-', ""));
         let script =
@@ -152,9 +143,6 @@ mod tests {
 
     #[tokio::test]
     async fn processes_left_behind_end_with_the_program() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let mark = format!("1000.{}", unique("0").replace('-', ""));
         let (output, report) = bench
@@ -170,9 +158,6 @@ mod tests {
 
     #[tokio::test]
     async fn dropping_the_control_or_a_start_half_way_leaves_nothing() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::with(|config| config.sandboxes_max = 1).await;
         let mark = format!("1000.{}", unique("0").replace('-', ""));
         let sandbox = bench.start(&["/bin/sleep", &mark]).await;
@@ -196,9 +181,6 @@ mod tests {
 
     #[tokio::test]
     async fn a_frozen_sandbox_stands_still_until_thawed() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let script = "while :; do echo tick; sleep 0.01; done";
         let mut sandbox = bench.start(&["/bin/sh", "-c", script]).await;
@@ -226,9 +208,6 @@ mod tests {
 
     #[tokio::test]
     async fn the_cpu_quota_holds_from_the_moment_it_is_set() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         // The script burns CPU until a signal says that the quota is set. It then prints the
         // wall-clock time that 0.3 s of CPU time take. A late signal does not affect the result.
@@ -256,9 +235,6 @@ mod tests {
 
     #[tokio::test]
     async fn sandboxes_die_with_the_spawner_and_the_next_start_makes_a_new_one() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let mark = format!("1000.{}", unique("0").replace('-', ""));
         let sandbox = bench.start(&["/bin/sleep", &mark]).await;
@@ -284,9 +260,6 @@ mod tests {
 
     #[tokio::test]
     async fn sandboxes_started_at_once_have_ids_of_their_own() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let count = sandboxes_at_once();
         let starts = (0..count)
@@ -311,9 +284,6 @@ mod tests {
     /// No engine runs here, so nothing terminates the writer. Only its ceiling stops it.
     #[tokio::test]
     async fn a_writer_to_tmp_cannot_fill_the_disk() {
-        if !is_root() {
-            return;
-        }
         let directory = tempfile::tempdir().unwrap();
         let disk = directory.path();
         // The disk is in a mount namespace of this thread, because another test compares the host's mounts.
@@ -344,9 +314,6 @@ mod tests {
 
     #[tokio::test]
     async fn tmp_on_an_image_is_sized_private_and_not_charged_to_memory() {
-        if !is_root() {
-            return;
-        }
         let directory = tempfile::tempdir().unwrap();
         let images = directory.path().join("images");
         let bench = TestBench::with(|config| config.scratch_dir = Some(images.clone())).await;
@@ -400,9 +367,6 @@ mod tests {
 
     #[tokio::test]
     async fn without_disk_images_tmp_is_a_tmpfs_and_the_diagnosis_says_so() {
-        if !is_root() {
-            return;
-        }
         let bench =
             TestBench::with(|config| config.scratch_dir = Some("/proc/no/such".into())).await;
         let lacks = bench.driver.diagnose();
@@ -428,9 +392,6 @@ mod tests {
 
     #[tokio::test]
     async fn shutdown_and_drop_take_spawner_and_sandboxes_along() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let mark = format!("1000.{}", unique("0").replace('-', ""));
         let state_dir = std::env::temp_dir().join(&bench.worker_id);
@@ -470,9 +431,6 @@ mod tests {
 
     #[tokio::test]
     async fn leftovers_of_an_earlier_incarnation_are_killed_and_removed() {
-        if !is_root() {
-            return;
-        }
         let worker_id = unique("left");
         let memory = limiting_root()
             .join("hearth")
@@ -493,9 +451,6 @@ mod tests {
 
     #[tokio::test]
     async fn fifty_sandboxes_leave_no_descriptor_group_or_mount_behind() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let spawner = spawner_of_this_process(&std::env::temp_dir().join(&bench.worker_id));
         let count = |what: &str| {
@@ -529,6 +484,7 @@ mod tests {
     #[tokio::test]
     async fn a_host_without_root_is_diagnosed() {
         let found = hearth_worker::sandbox::native::diagnose_host(&unique("diagnose"), false);
-        assert_eq!(found.is_empty(), is_root(), "{found:?}");
+        let is_root = nix::unistd::geteuid().is_root();
+        assert_eq!(found.is_empty(), is_root, "{found:?}");
     }
 }

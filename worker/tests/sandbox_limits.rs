@@ -11,9 +11,6 @@ mod tests {
 
     #[tokio::test]
     async fn a_program_sees_only_its_own_control_group_and_cannot_write() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let other = bench.start(&["/bin/sleep", "1000"]).await;
         let script = r"
@@ -39,9 +36,6 @@ print(sorted(seen), changed)
 
     #[tokio::test]
     async fn a_root_without_a_place_for_it_is_no_obstacle() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let place = bench.home.path().join("root/sys");
         std::fs::remove_dir(&place).unwrap();
@@ -53,9 +47,6 @@ print(sorted(seen), changed)
 
     #[tokio::test]
     async fn a_jvm_takes_its_heap_from_the_functions_memory() {
-        if !is_root() {
-            return;
-        }
         if !std::path::Path::new("/usr/bin/java").exists() {
             eprintln!("***** SKIPPED: no /usr/bin/java on this host *****");
             return;

@@ -15,9 +15,6 @@ mod tests {
 
     #[tokio::test]
     async fn a_program_gets_exactly_its_environment_arguments_and_directory() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let mut spec = bench.spec(&["/usr/bin/env"]);
         spec.cwd = "/var/task".into();
@@ -36,9 +33,6 @@ mod tests {
 
     #[tokio::test]
     async fn the_hosts_root_can_be_the_root() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let mut spec = bench.spec(&["/bin/sh", "-c", "ls /proc/1/cmdline /dev/null; ls /sys"]);
         (spec.root, spec.mounts) = ("/".into(), Vec::new());
@@ -50,9 +44,6 @@ mod tests {
 
     #[tokio::test]
     async fn the_file_system_is_read_only_but_for_a_private_tmp() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let code = bench.home.path().join("code");
         std::fs::create_dir(&code).unwrap();
@@ -82,9 +73,6 @@ mod tests {
 
     #[tokio::test]
     async fn a_writable_mount_can_be_written_where_its_mode_allows() {
-        if !is_root() {
-            return;
-        }
         use std::os::unix::fs::PermissionsExt;
         let bench = TestBench::new().await;
         let data = bench.home.path().join("data");
@@ -110,9 +98,6 @@ mod tests {
 
     #[tokio::test]
     async fn nothing_of_the_host_is_in_sight() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         // The sandbox must see only init and the program as processes, only the loopback device,
         // none of the host's mounts, and only the standard descriptors.
@@ -156,9 +141,6 @@ for path in ('/proc/1/environ', '/proc/1/mem', '/proc/1/cwd'):
 
     #[tokio::test]
     async fn the_runtime_api_is_reached_from_inside_and_from_nowhere_else() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let script = "import socket; s = socket.create_connection(('127.0.0.1', 9001)); s.sendall(b'ping'); print(s.recv(4), flush=True); s.close(); print(socket.create_connection(('127.0.0.1', 9100)).recv(4), flush=True); socket.socket().bind(('0.0.0.0', 80))";
         let mut one = bench.start(&["/usr/bin/python3", "-c", script]).await;
@@ -183,9 +165,6 @@ for path in ('/proc/1/environ', '/proc/1/mem', '/proc/1/cwd'):
 
     #[tokio::test]
     async fn forbidden_calls_are_rejected() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let (output, _) = bench
             .python(
@@ -224,9 +203,6 @@ print(subprocess.check_output(['/bin/echo', 'child runs'], text=True), end='')
 
     #[tokio::test]
     async fn a_second_wall_rejects_what_mounts_and_modes_would_allow() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         // The script tries operations that the file modes and mounts allow, so that only Landlock
         // can deny them. It also checks that a function's ordinary operations still work.
@@ -264,9 +240,6 @@ print([resource.getrlimit(what)[1] for what in (resource.RLIMIT_NOFILE, resource
 
     #[tokio::test]
     async fn more_memory_than_the_limit_ends_as_out_of_memory() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let (output, report) = bench
             .python("x = bytearray(400 << 20); print('survived')")
@@ -282,9 +255,6 @@ print([resource.getrlimit(what)[1] for what in (resource.RLIMIT_NOFILE, resource
 
     #[tokio::test]
     async fn a_fork_bomb_meets_the_process_limit() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let script = r"
 import os, time
@@ -304,9 +274,6 @@ except BlockingIOError: print('stopped after', count)
     /// sandbox's namespace must be created by a different host user.
     #[tokio::test]
     async fn a_function_that_takes_all_inotify_instances_leaves_others_theirs() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let script = r"
 import ctypes, time
@@ -326,9 +293,6 @@ time.sleep(1000)
 
     #[tokio::test]
     async fn signals_have_their_usual_meaning_for_the_program() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let (_, report) = bench.python("import os; os.kill(os.getpid(), 15)").await;
         assert_eq!(report.status, ExitStatus::Signaled(15));
@@ -341,9 +305,6 @@ time.sleep(1000)
 
     #[tokio::test]
     async fn errors_of_the_program_and_of_the_host_are_distinguished() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let error = bench
             .driver
@@ -387,9 +348,6 @@ time.sleep(1000)
 
     #[tokio::test]
     async fn a_symbolic_link_in_the_root_leads_nowhere_outside() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let root = bench.home.path().join("root");
         std::fs::remove_dir_all(root.join("var")).unwrap();
@@ -420,9 +378,6 @@ time.sleep(1000)
 
     #[tokio::test]
     async fn the_runtimes_of_this_host_run_under_the_filter() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let programs: [&[&str]; 4] = [
             &[
@@ -473,9 +428,6 @@ time.sleep(1000)
     /// directly as its root, and all its other mounts are attached to directories in it.
     #[tokio::test]
     async fn a_sandbox_keeps_its_files_when_its_runtime_pack_is_replaced() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let home = bench.home.path();
         let (packs, layer, file) = (
@@ -509,9 +461,6 @@ time.sleep(1000)
 
     #[tokio::test]
     async fn the_sandbox_limit_is_kept_and_slots_come_back() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::with(|config| config.sandboxes_max = 1).await;
         let first = bench.start(&["/bin/sleep", "1000"]).await;
         let rejected = bench

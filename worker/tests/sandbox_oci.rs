@@ -81,21 +81,17 @@ mod tests {
         }
     }
 
-    /// Returns the runtimes that are installed here, and prints the name of each missing one.
+    /// Returns the runtimes, which must be installed.
     fn runtimes() -> Vec<OciConfig> {
-        if !is_root() {
-            return Vec::new();
-        }
-        let (there, absent): (Vec<_>, Vec<_>) = [runc(), gvisor()]
-            .into_iter()
-            .partition(|runtime| Path::new(&runtime.program).exists());
-        for runtime in absent {
-            eprintln!(
-                "\n***** SKIPPED: {} is not installed *****\n",
+        let all = vec![runc(), gvisor()];
+        for runtime in &all {
+            assert!(
+                Path::new(&runtime.program).exists(),
+                "{} is not installed: run `make test SUITE=rust`",
                 runtime.program.display()
             );
         }
-        there
+        all
     }
 
     #[tokio::test]

@@ -61,9 +61,6 @@ print(received.decode().split("\0"), os.listdir("/var/task"), os.listdir("/proc/
 
     #[tokio::test]
     async fn an_empty_one_becomes_its_owners_with_nothing_else_in_it() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let script = "pwd; cat app.py; env; id -u; ls /proc/self/fd; grep -E 'Cap|NoNewPrivs|Seccomp:' /proc/self/status \
             /proc/1/status; touch /var/task/y 2>&1; touch /tmp/y && echo /tmp; stat -c 'owner %u %g' app.py";
@@ -98,9 +95,6 @@ print(received.decode().split("\0"), os.listdir("/var/task"), os.listdir("/proc/
 
     #[tokio::test]
     async fn a_stem_gets_its_owner_once_the_code_is_mounted() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let held = held(&bench, &["/usr/bin/python3", "-I", "-S", "-c", STEM]);
         let owner = owner(&bench, &["/bin/program", "a handler"]);
@@ -121,9 +115,6 @@ print(received.decode().split("\0"), os.listdir("/var/task"), os.listdir("/proc/
     /// would deny that signal.
     #[tokio::test]
     async fn sigterm_reaches_programs_from_a_stem_and_from_none() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         // The signal is blocked, so that a signal which comes before `sigwait` is not missed.
         let waits = "import signal, sys\n\
@@ -153,9 +144,6 @@ print(received.decode().split("\0"), os.listdir("/var/task"), os.listdir("/proc/
 
     #[tokio::test]
     async fn limits_are_the_owners_whether_larger_or_smaller_or_the_same() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let held = held(&bench, &[]);
         for memory_mib in [32, held.memory_mib, 1_024] {
@@ -181,9 +169,6 @@ print(received.decode().split("\0"), os.listdir("/var/task"), os.listdir("/proc/
 
     #[tokio::test]
     async fn a_program_that_is_not_there_is_the_functions_fault() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let owner = owner(&bench, &["/nowhere"]);
         let error = prepare_and_start(&bench, held(&bench, &[]), owner)
@@ -195,9 +180,6 @@ print(received.decode().split("\0"), os.listdir("/var/task"), os.listdir("/proc/
 
     #[tokio::test]
     async fn an_ended_stem_is_rejected_and_a_dropped_one_leaves_nothing() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let short = held(&bench, &["/usr/bin/true"]);
         assert!(
@@ -219,9 +201,6 @@ print(received.decode().split("\0"), os.listdir("/var/task"), os.listdir("/proc/
 
     #[tokio::test]
     async fn it_ends_with_its_driver() {
-        if !is_root() {
-            return;
-        }
         let bench = TestBench::new().await;
         let held = held(&bench, &["/usr/bin/python3", "-I", "-S", "-c", STEM]);
         let prepared = bench.driver.prepare(held).await.unwrap();

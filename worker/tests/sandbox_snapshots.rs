@@ -16,7 +16,7 @@ mod tests {
     use tempfile::TempDir;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-    use crate::sandbox_support::{TestBench, finish, is_root};
+    use crate::sandbox_support::{TestBench, finish};
 
     const BYTES_MAX: u64 = 48 << 20;
 
@@ -31,14 +31,11 @@ mod tests {
         directory: TempDir,
     }
 
-    async fn bench() -> Option<TestBench> {
-        if !is_root() {
-            return None;
-        }
+    async fn bench() -> TestBench {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/runtimes/criu/root");
         let bench = TestBench::with(|config| config.criu_root = Some(root)).await;
         bench.driver.fingerprint().await.unwrap();
-        Some(bench)
+        bench
     }
 
     impl Snapshot {
@@ -82,7 +79,7 @@ mod tests {
 
     /// Runs a script across a snapshot. The script has the assertions.
     async fn check(before: &str, after: &str) {
-        let Some(bench) = bench().await else { return };
+        let bench = bench().await;
         let snapshot = Snapshot::take(&bench, before, after).await.unwrap();
         let (output, status) = resume(snapshot.restore(&bench).await.unwrap()).await;
         assert_eq!(status, ExitStatus::Exited(0), "{output}");
@@ -91,7 +88,7 @@ mod tests {
 
     #[tokio::test]
     async fn copies_start_from_the_same_state_and_share_nothing() {
-        let Some(bench) = bench().await else { return };
+        let bench = bench().await;
         let before = "token = os.urandom(8).hex(); shared = mmap.mmap(-1, 1); file = open('/tmp/f', 'ab', 0); file.write(b'a')";
         let after = "shared[0] += 1; file.write(b'b')
 print(token, shared[0], open('/tmp/f').read(), open('/proc/self/uid_map').read().split()[1]); os._exit(7)";
@@ -168,7 +165,7 @@ assert endpoint.recv(1) == b''";
 
     #[tokio::test]
     async fn a_copy_has_its_memory_limit_and_gets_sigterm() {
-        let Some(bench) = bench().await else { return };
+        let bench = bench().await;
         let snapshot = Snapshot::take(&bench, "", "b'x' * (256 << 20)")
             .await
             .unwrap();
@@ -182,7 +179,7 @@ assert endpoint.recv(1) == b''";
 
     #[tokio::test]
     async fn state_that_cannot_be_restored_safely_is_rejected_with_its_reason() {
-        let Some(bench) = bench().await else { return };
+        let bench = bench().await;
         let filter = "allow = ctypes.create_string_buffer(struct.pack('HBBI', 6, 0, 0, 0x7fff0000))
 assert ctypes.CDLL(None).prctl(22, 2, struct.pack('HP', 1, ctypes.addressof(allow)), 0, 0) == 0";
         for (before, reason) in [
@@ -202,7 +199,7 @@ assert ctypes.CDLL(None).prctl(22, 2, struct.pack('HP', 1, ctypes.addressof(allo
 
     #[tokio::test]
     async fn a_damaged_snapshot_is_an_error_with_crius_reason() {
-        let Some(bench) = bench().await else { return };
+        let bench = bench().await;
         let snapshot = Snapshot::take(&bench, "", "").await.unwrap();
         fs::write(snapshot.directory.path().join("mm-2.img"), [0; 64]).unwrap();
         let error = snapshot.restore(&bench).await.unwrap_err();

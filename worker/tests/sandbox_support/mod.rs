@@ -20,15 +20,6 @@ pub(crate) fn kernel() -> (u32, u32) {
     (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
 }
 
-/// Whether the test runs as root. Without root there is no native driver to test.
-pub(crate) fn is_root() -> bool {
-    let root = nix::unistd::geteuid().is_root();
-    if !root {
-        eprintln!("\n***** SKIPPED: not root, the native sandbox driver is NOT tested *****\n");
-    }
-    root
-}
-
 /// Whether the file system at `path` supports idmapped mounts, so that its files have their proper
 /// owners in sandboxes. ext4 does; for other file systems it depends on the kernel.
 pub(crate) fn has_owners(path: &Path) -> bool {
@@ -49,6 +40,10 @@ pub(crate) fn unique(prefix: &str) -> String {
 }
 
 pub(crate) fn config(worker_id: &str) -> NativeConfig {
+    assert!(
+        nix::unistd::geteuid().is_root(),
+        "sandboxes need root: run `make test SUITE=rust`"
+    );
     let program = env!("CARGO_BIN_EXE_hearth-spawner").into();
     let mut config = NativeConfig::new(
         SpawnerCommand {

@@ -176,9 +176,7 @@ mod tests {
     /// The test needs root to mount. Only this thread sees the mounts.
     #[test]
     fn mounted_files_in_a_bundle_are_not_removed() {
-        if !nix::unistd::geteuid().is_root() {
-            return;
-        }
+        assert!(nix::unistd::geteuid().is_root(), "this test needs root");
         let alone = || {
             unshare(CloneFlags::CLONE_NEWNS).unwrap();
             let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;

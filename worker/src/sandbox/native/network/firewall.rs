@@ -110,9 +110,7 @@ mod tests {
     /// Loads the rules into a test namespace. Only root can create one.
     #[test]
     fn the_kernel_takes_every_kind_of_rule() {
-        if !nix::unistd::geteuid().is_root() {
-            return;
-        }
+        assert!(nix::unistd::geteuid().is_root(), "this test needs root");
         let traffic = [
             Traffic::All,
             Traffic::Tcp(0, 65_535),

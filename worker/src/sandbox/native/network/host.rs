@@ -117,9 +117,7 @@ mod tests {
     /// Runs a test in a namespace that simulates a host without forwarding. Only root can create
     /// one. The test gets a function that starts a worker.
     fn on_a_host(test: impl FnOnce(&dyn Fn() -> (Router, WatchedRules)) + Send + 'static) {
-        if !nix::unistd::geteuid().is_root() {
-            return;
-        }
+        assert!(nix::unistd::geteuid().is_root(), "this test needs root");
         let host = move || {
             unshare(CloneFlags::CLONE_NEWNET).unwrap();
             fs::write(FORWARDING, "0").unwrap();

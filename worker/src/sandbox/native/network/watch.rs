@@ -112,9 +112,7 @@ mod tests {
     /// The test needs root, because it creates a namespace that simulates the host.
     #[test]
     fn the_router_learns_of_new_addresses_of_the_host() {
-        if !nix::unistd::geteuid().is_root() {
-            return;
-        }
+        assert!(nix::unistd::geteuid().is_root(), "this test needs root");
         let host = || {
             unshare(CloneFlags::CLONE_NEWNET).unwrap();
             let (_router, mut watched) = create_router(&NetworkPolicy::example()).unwrap();
