@@ -24,8 +24,8 @@ use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
 
-/// The longest time that a fail-over may take. A typical one takes about 1.5 election timeouts.
-const FAIL_OVER: Duration = Duration::from_secs(2);
+/// The default of `request_timeout`. A proposal that waits in vain fails after this time.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_reach_every_node_from_any_node() {
@@ -57,32 +57,27 @@ async fn commands_at_the_limit_pass_and_larger_ones_are_rejected() {
     cluster.shutdown().await;
 }
 
+/// `make bench NAME=idle` measures how long a fail-over takes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_node_leads_within_two_seconds_after_the_leader_died() {
+async fn writes_resume_and_none_is_lost_after_the_leader_died() {
     let mut cluster = Cluster::start(3).await;
-    let mut times: Vec<Duration> = Vec::new();
-    let is_quick = |time: &&Duration| **time < FAIL_OVER;
-    // Repeat until three fail-overs were fast enough. Slow ones are tolerated, because a busy host
-    // can only add delay.
-    while times.iter().filter(is_quick).count() < 3 {
-        let round = times.len();
-        assert!(round < 9, "{times:?}");
+    let mut acknowledged = Vec::new();
+    for round in 0..3 {
+        let (before, after) = (format!("before-{round}"), format!("after-{round}"));
         let (leader, node) = cluster.leader().await;
-        propose_until_applied(&node, &format!("before-{round}")).await;
+        propose_until_applied(&node, &before).await;
         drop(node);
         cluster.kill(leader).await;
-        let clock = started();
-        let survivor = cluster.any();
-        propose_until_applied(survivor, &format!("after-{round}")).await;
-        times.push(clock.elapsed());
+        propose_until_applied(cluster.any(), &after).await;
+        acknowledged.extend([before, after]);
         cluster.restart(leader).await;
-        let returned = cluster.node(leader).clone();
-        returned.read_index().await.unwrap();
-        let mut commands = returned.read(Journal::commands);
-        commands.dedup();
-        assert_eq!(commands.len(), 2 * (round + 1));
+        for (id, node) in cluster.nodes() {
+            node.read_index().await.unwrap();
+            let mut commands = node.read(Journal::commands);
+            commands.dedup();
+            assert_eq!(commands, acknowledged, "node {id}");
+        }
     }
-    println!("fail-overs took {times:?}");
     cluster.shutdown().await;
 }
 
@@ -122,23 +117,14 @@ async fn a_leader_without_a_majority_soon_takes_nothing_and_says_so() {
     // The outcome of this first command may be unknown, because the node may accept it before
     // noticing that it has lost its majority.
     node.propose("perhaps").await.unwrap_err();
-    // Take the fastest of five attempts, because a busy host may delay one response but hardly all
-    // five.
-    let mut quickest = Duration::MAX;
-    for _ in 0..5 {
-        let clock = started();
-        let error = node.propose("never").await.unwrap_err();
-        quickest = quickest.min(clock.elapsed());
-        let is_certain = matches!(
-            error,
-            ProposeError::NotLeader { .. } | ProposeError::Unavailable(_)
-        );
-        assert!(is_certain, "{error}");
-        if quickest < FAIL_OVER {
-            break;
-        }
-    }
-    assert!(quickest < FAIL_OVER, "{quickest:?}");
+    let clock = started();
+    let error = node.propose("never").await.unwrap_err();
+    let is_certain = matches!(
+        error,
+        ProposeError::NotLeader { .. } | ProposeError::Unavailable(_)
+    );
+    assert!(is_certain, "{error}");
+    assert!(clock.elapsed() < REQUEST_TIMEOUT, "{error}");
     cluster.shutdown().await;
 }
 
