@@ -28,4 +28,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      # buf, Node.js and cargo-nextest come from conda-forge, for which Debian 12 has no client.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: .ci/run
