@@ -3,7 +3,6 @@ without a change is the check that documents are as AWS's."""
 
 import json
 import os
-import pathlib
 import shutil
 import subprocess
 import urllib.request
@@ -18,17 +17,15 @@ MEMBERS = ROOT / "tests" / "sdk" / "terraform" / "members.tf"
 APIS = ROOT / "tests" / "sdk" / "terraform" / "apis.tf"
 WATCHED = ROOT / "tests" / "sdk" / "terraform" / "watched.tf"
 STORAGE = ROOT / "tests" / "sdk" / "terraform" / "storage.tf"
-# A folder as `terraform providers mirror` creates it: the provider is too large to be fetched for a test.
-MIRROR = pathlib.Path(os.environ.get("HEARTH_TERRAFORM_MIRROR", "/opt/tf-plugins"))
+# A folder as `terraform providers mirror` creates it. Without one, `terraform init` downloads the provider.
+MIRROR = os.environ.get("HEARTH_TERRAFORM_MIRROR")
+PLUGIN_CACHE = ROOT / "target" / "sdk" / "terraform-plugins"
 SECONDS = 600
 
 
 @pytest.fixture(scope="module")
 def services(tmp_path_factory):
-    if not shutil.which("terraform"):
-        pytest.skip("terraform not installed")
-    if not list(MIRROR.glob("*/hashicorp/aws")):
-        pytest.skip(f"no provider for AWS in {MIRROR}; HEARTH_TERRAFORM_MIRROR names another folder")
+    assert shutil.which("terraform"), "terraform is not on PATH: `make test SUITE=sdks` installs it"
     stand_in = StandIn(tmp_path_factory.mktemp("services"))
     yield stand_in
     stand_in.stop()
@@ -51,7 +48,14 @@ class Terraform:
         self.directory = directory / "module"
         shutil.copytree(EXAMPLE, self.directory, ignore=shutil.ignore_patterns(".terraform*", "*.tfstate*", "*.zip"))
         settings = directory / "settings.tfrc"
-        settings.write_text(f'provider_installation {{\n  filesystem_mirror {{\n    path = "{MIRROR}"\n  }}\n}}\n')
+        if MIRROR:
+            settings.write_text(f'provider_installation {{\n  filesystem_mirror {{\n    path = "{MIRROR}"\n  }}\n}}\n')
+        else:
+            PLUGIN_CACHE.mkdir(parents=True, exist_ok=True)
+            # Each test starts without a lock file, and Terraform would then ignore its cache.
+            settings.write_text(
+                f'plugin_cache_dir = "{PLUGIN_CACHE}"\nplugin_cache_may_break_dependency_lock_file = true\n'
+            )
         variables = {"endpoint": cluster.info["endpoint"], "queues": services.url}
         kept = {
             name: value
