@@ -15,7 +15,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A running worker has no session with the leader."
-          description: "Run hearth nodes, and read /readyz of the silent worker."
+          description: "Run `hearth nodes`, and read /readyz of the silent worker."
       - alert: HearthNodeDown
         expr: max_over_time(hearth_build_info[15m]) unless hearth_build_info
         for: 2m
@@ -71,7 +71,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The reserved concurrency of {{ $value }} functions is not backed by memory."
-          description: "hearth doctor names them. Add workers, or lower the reservations."
+          description: "`hearth doctor` names them. Add workers, or lower the reservations."
       - alert: HearthRequestsShed
         expr: rate(hearth_gateway_shed_total[5m]) > 0
         for: 1m
