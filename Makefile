@@ -19,10 +19,12 @@ help:
 	@echo
 	@echo "Before you commit (.ci/run runs check and test):"
 	@echo "  make fix       format Rust and Python, and apply the fixes of clippy and ruff"
-	@echo "  make check     formatting, lints, generated code, architecture, Helm chart; changes no source file"
+	@echo "  make check     formatting, lints, generated code, architecture, console, Helm chart; changes no source file"
+	@echo "  make test SUITE=quick  only the tests that your change can affect (uses sudo)"
 	@echo "  make test      Rust tests, the simulation, then real clusters with real clients (uses sudo)"
 	@echo
 	@echo "Now and then:"
+	@echo "  make test SUITE=release  every suite and each benchmark, with a table; it resumes after a failure"
 	@echo "  make dist      build a release in dist/: archive, Debian package, image, chart, offline bundle, SBOM (uses sudo)"
 	@echo "  make docs      build the documentation site with mdBook, and the API docs"
 	@echo "  make audit     licences, bans, sources and advisories of dependencies; the GitHub workflows"
@@ -38,7 +40,7 @@ help:
 	@echo "make fuzz NAME=... sends random input."
 	@scripts/fuzz --list
 	@echo
-	@echo "make bench NAME=... measures the optimised build (needs root)."
+	@echo "make bench NAME=... CASE=... measures the optimised build (needs root). The first case in brackets is the default."
 	@scripts/bench --list
 
 demo:

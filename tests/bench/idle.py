@@ -1,16 +1,17 @@
-"""The CPU time of idle clusters, and their failover, for each executable in turns: idle.py EXECUTABLE...
+"""Idle clusters, for each executable in turns: idle.py CASE EXECUTABLE...
 
-ROWS=cpu or ROWS=failover selects one table."""
+The cases are their CPU time (cpu), the time of a failover (failover), and the cost of APIs without requests (apis)."""
 
 import collections
 import contextlib
+import json
 import os
 import pathlib
 import random
+import re
 import signal
 import statistics
 import sys
-import tempfile
 import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
@@ -18,22 +19,14 @@ from concurrent.futures import ThreadPoolExecutor
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
 from support import failover
-from support.harness import ROOT, Cluster, create, invoke, until
+from support.harness import create, invoke, running, until
 
 SHAPES = {"`hearth up`": (1, 1, 1), "3/2/2 nodes": (3, 2, 2)}
 FUNCTIONS = 5
+# An account has at most 600 HTTP APIs.
+APIS, WARM_UP_APIS = 500, 50
 # Leaders move to their preferred controllers after ten seconds.
 SETTLE_S, SPAN_S = 12, 10
-
-
-@contextlib.contextmanager
-def started(executable, shape):
-    with tempfile.TemporaryDirectory(prefix="cluster-", dir=ROOT / "target") as data:
-        cluster = Cluster(data, *shape, executable=executable).start()
-        try:
-            yield cluster
-        finally:
-            cluster.stop()
 
 
 def cpu_seconds(pid):
@@ -62,7 +55,7 @@ def cpu(executables):
     for _ in range(int(os.environ.get("ROUNDS", 1))):
         for label, shape in SHAPES.items():
             for executable in executables:
-                with started(executable, shape) as cluster:
+                with running(*shape, executable=executable) as cluster:
                     yield f"{label}, empty", executable, idle_percent(cluster)
                     client = cluster.client()
                     for name in (f"idle-{number}" for number in range(FUNCTIONS)):
@@ -111,7 +104,7 @@ def lose_nodes(cluster, fault):
 
 def failovers(executables):
     with contextlib.ExitStack() as stack:
-        clusters = {one: stack.enter_context(started(one, (3, 2, 2))) for one in executables}
+        clusters = {one: stack.enter_context(running(3, 2, 2, executable=one)) for one in executables}
         for cluster in clusters.values():
             failover.create_written_function(cluster)
         time.sleep(SETTLE_S)
@@ -131,9 +124,62 @@ def table(title, executables, samples, digits):
         print(f"| {row} | {' | '.join(cells)} |", flush=True)
 
 
+def http_api(aws, arn):
+    apis = aws("apigatewayv2")
+    return lambda number: apis.create_api(Name=f"idle-{number}", ProtocolType="HTTP", Target=arn)
+
+
+def rest_api(aws, arn):
+    apis = aws("apigateway")
+    uri = f"arn:aws:apigateway:us-east-1:lambda:path/2015-03-31/functions/{arn}/invocations"
+    method = {
+        "responses": {},
+        "x-amazon-apigateway-integration": {"type": "aws_proxy", "httpMethod": "POST", "uri": uri},
+    }
+
+    def make(number):
+        document = {
+            "swagger": "2.0",
+            "info": {"title": f"idle-{number}", "version": "1"},
+            "paths": {"/{proxy+}": {"x-amazon-apigateway-any-method": method}},
+        }
+        apis.create_deployment(restApiId=apis.import_rest_api(body=json.dumps(document))["id"], stageName="dev")
+
+    return make
+
+
+def add(make, count):
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(make, range(count)))
+
+
+def memory_kb(cluster):
+    statuses = (pathlib.Path(f"/proc/{pid}/status") for pid in {node["pid"] for node in cluster.info["nodes"]})
+    return sum(int(re.search(r"RssAnon:\s+(\d+)", status.read_text())[1]) for status in statuses)
+
+
+def apis(executables):
+    for executable in executables:
+        with running(*map(int, os.environ.get("SHAPE", "").split()), executable=executable) as cluster:
+            arn = create(cluster.client(), "idle", {"app.py": "def handler(event, context): pass"})["FunctionArn"]
+            aws = lambda service: cluster.client(service=service, retries=5)
+            kinds = {"HTTP": http_api(aws, arn), "REST": rest_api(aws, arn)}
+            for make in kinds.values():
+                add(make, WARM_UP_APIS)
+            yield f"% of a core with {2 * WARM_UP_APIS} APIs", executable, idle_percent(cluster)
+            for name, make in kinds.items():
+                before = memory_kb(cluster)
+                add(make, APIS)
+                yield f"% of a core with {APIS} more {name} APIs (wanted: no more)", executable, idle_percent(cluster)
+                yield f"kB for each {name} API (wanted: 20)", executable, (memory_kb(cluster) - before) / APIS
+
+
+CASES = {
+    "cpu": ("% of a core, all processes", cpu, 2),
+    "failover": ("failover, ms", failovers, 0),
+    "apis": ("APIs without requests", apis, 2),
+}
+
 if __name__ == "__main__":
-    paths, selected = sys.argv[1:], os.environ.get("ROWS", "cpu failover")
-    if "cpu" in selected:
-        table("% of a core, all processes", paths, cpu(paths), 2)
-    if "failover" in selected:
-        table("failover, ms", paths, failovers(paths), 0)
+    (title, samples, digits), paths = CASES[sys.argv[1]], sys.argv[2:]
+    table(title, paths, samples(paths), digits)

@@ -274,10 +274,10 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def running(*shape):
+def running(*shape, **options):
     """A cluster for a program that is no test. Its data is on the disk of the checkout, as /tmp may be memory."""
     with tempfile.TemporaryDirectory(prefix="cluster-", dir=ROOT / "target") as data:
-        cluster = Cluster(data, *shape).start()
+        cluster = Cluster(data, *shape, **options).start()
         try:
             yield cluster
         finally:

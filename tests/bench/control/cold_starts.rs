@@ -1,4 +1,5 @@
-//! `make bench NAME=placement`: the CPU time of a cold start in a small and in a large cluster.
+//! `make bench NAME=control CASE=placement`: the CPU time of a cold start in a small and in a
+//! large cluster.
 //!
 //! Each function is invoked once, in an open loop. The CPU use of the idle cluster is measured
 //! before and after each phase, and its mean is subtracted. All functions share one package.
