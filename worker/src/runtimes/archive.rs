@@ -86,6 +86,7 @@ pub async fn inspect(file: &Path) -> Result<ArchiveContent, InstallError> {
     let found = [("x86_64", X86_64), ("aarch64", ARM64)]
         .into_iter()
         .find_map(|(machine, architecture)| {
+            // Harmless: The caller is told below that the file is not an exported pack.
             let manifest: super::Manifest = toml::from_str(text.strip_prefix(machine)?).ok()?;
             Some(ArchiveContent {
                 runtime: manifest.name,
@@ -134,7 +135,7 @@ impl Installer {
         if name.is_empty() || name.starts_with('.') || !name.bytes().all(is_plain) {
             return Err(failed(&step, format!("{name:?} is no name of a runtime")));
         }
-        let machines = machine::pack_architecture(&work.pack());
+        let machines = machine::pack_architecture(&work.pack())?;
         if let Some(other) = machines.filter(|other| other != machine::NATIVE) {
             let text = format!(
                 "{name} is for {other}, and this machine is {}",

@@ -18,7 +18,7 @@ use hearth_node::{NodeEnv, subcommand};
 use hearth_proto::internal::v1 as pb;
 use parking_lot::Mutex;
 use pb::catalog_client::CatalogClient;
-use tracing::debug;
+use tracing::{info, warn};
 
 use super::{MANIFEST, is_valid_name, recipe};
 use crate::code::PackageSource;
@@ -195,21 +195,21 @@ impl AutomaticInstaller {
             .in_random_order(&self.node_env)
             .into_iter()
             .next()?;
-        let mut client = CatalogClient::new(controllers.channel(&addr).ok()?);
-        let reply = with_deadline(
-            client.runtime_archives(pb::RuntimeArchivesRequest {}),
-            DEADLINE,
-        )
-        .await;
-        let reply = reply.inspect_err(|status| {
-            debug!(
-                error = status.message(),
-                "runtime archives cannot be listed"
-            )
+        let channel = controllers.channel(&addr);
+        let channel = channel
+            .inspect_err(|error| info!(%error, "cannot list the runtime archives"))
+            .ok()?;
+        let mut client = CatalogClient::new(channel);
+        let request = client.runtime_archives(pb::RuntimeArchivesRequest {});
+        let reply = with_deadline(request, DEADLINE)
+            .await
+            .inspect_err(|status| info!(%status, "cannot list the runtime archives"))
+            .ok()?;
+        let archives = reply.into_inner().archives.into_iter().filter_map(|json| {
+            serde_json::from_slice::<RuntimeArchive>(&json)
+                .inspect_err(|error| warn!(%error, "skipping an unreadable runtime archive"))
+                .ok()
         });
-        let archives = reply.ok()?.into_inner().archives.into_iter();
-        let archives =
-            archives.filter_map(|json| serde_json::from_slice::<RuntimeArchive>(&json).ok());
         Some(
             archives
                 .filter(|one| one.architecture == NATIVE && is_valid_name(&one.runtime))
@@ -271,7 +271,7 @@ impl AutomaticInstaller {
         };
         let installed = installed.await;
         for path in [file, part] {
-            // The next download overwrites a file that remains.
+            // Harmless: The next download overwrites a file that remains.
             let _ = tokio::fs::remove_file(path).await;
         }
         installed

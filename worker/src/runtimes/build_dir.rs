@@ -72,7 +72,7 @@ impl BuildDir {
 
 impl Drop for BuildDir {
     fn drop(&mut self) {
-        // The next installer removes any files that are left.
+        // Harmless: The next installer removes any files that are left.
         let _ = fs::remove_dir_all(&self.dir);
     }
 }

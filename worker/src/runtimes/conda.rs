@@ -119,6 +119,7 @@ fn find(dir: &Path, file_name: &str, depth: usize) -> Option<PathBuf> {
         return Some(path);
     }
     let depth = depth.checked_sub(1)?;
+    // Harmless: The entry may be a file. The caller fails if the package is found nowhere.
     let mut entries = fs::read_dir(dir).ok()?.flatten();
     entries.find_map(|entry| find(&entry.path(), file_name, depth))
 }

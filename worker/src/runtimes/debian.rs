@@ -49,7 +49,11 @@ impl Apt {
             fs::create_dir_all(&path).map_err(disk(&path))?;
         }
         write(&dir.join("status"), b"")?;
-        let os_release = fs::read_to_string("/etc/os-release").unwrap_or_default();
+        let os_release =
+            fs::read_to_string("/etc/os-release").map_err(|error| InstallError::Step {
+                step: "reading /etc/os-release".to_owned(),
+                output: format!("{error}: {ADVICE}"),
+            })?;
         let host = suites::codename(&os_release).unwrap_or_default();
         if host == suite && more.is_empty() {
             return Ok(Self { dir, sources: None });
@@ -89,9 +93,8 @@ impl Apt {
         let what = packages.join(", ");
         let found = match self.resolve(packages).await {
             Ok(found) => found,
+            // Harmless: The package lists may be outdated. The second attempt returns its error.
             Err(_) => {
-                // The first attempt may have failed because the package lists were missing or
-                // outdated. Update them and retry, and report only the second attempt's error.
                 self.update().await?;
                 self.resolve(packages).await?
             }

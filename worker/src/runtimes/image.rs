@@ -45,6 +45,7 @@ pub struct SourceImage {
 /// Returns the image that the installed pack of a runtime was built from, if it was built from one.
 #[must_use]
 pub fn source(runtimes_dir: &Path, name: &str) -> Option<SourceImage> {
+    // Harmless: A damaged pack is reported when it is used, and an installation replaces it.
     let manifest = read_manifest(&runtimes_dir.join(name)).ok()??;
     Some(SourceImage {
         reference: manifest.image?.parse().ok()?,

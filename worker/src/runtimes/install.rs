@@ -91,7 +91,7 @@ pub enum InstallError {
         output: String,
     },
     /// A file system operation failed.
-    #[error("cannot write {path}")]
+    #[error("cannot access {path}")]
     Disk {
         /// The file or directory.
         path: PathBuf,
@@ -116,6 +116,18 @@ pub enum InstallOutcome {
 pub(super) fn disk(path: &Path) -> impl FnOnce(io::Error) -> InstallError {
     let path = path.to_owned();
     move |source| InstallError::Disk { path, source }
+}
+
+/// Returns the sorted paths in a directory. A directory that does not exist is empty.
+pub(super) fn list(dir: &Path) -> Result<Vec<PathBuf>, InstallError> {
+    let entries = match fs::read_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(disk(dir))?,
+    };
+    let paths = entries.map(|entry| entry.map(|entry| entry.path()));
+    let mut paths = paths.collect::<io::Result<Vec<_>>>().map_err(disk(dir))?;
+    paths.sort();
+    Ok(paths)
 }
 
 pub(super) fn write(path: &Path, content: &[u8]) -> Result<(), InstallError> {
@@ -259,11 +271,7 @@ impl Installer {
     /// # Errors
     /// When the downloads cannot be removed.
     pub fn remove_downloads(&self) -> Result<(), InstallError> {
-        let cache = self.dir.join(CACHE);
-        let Ok(entries) = fs::read_dir(&cache) else {
-            return Ok(());
-        };
-        for path in entries.flatten().map(|entry| entry.path()) {
+        for path in list(&self.dir.join(CACHE))? {
             if path.file_name().is_some_and(|name| name != CACHE_DIR) {
                 fs::remove_dir_all(&path).map_err(disk(&path))?;
             }

@@ -3,10 +3,12 @@
 //! default.
 
 use std::fs::{self, File};
-use std::io::Read as _;
+use std::io::{self, Read as _};
 use std::path::Path;
 
 use hearth_core::architecture::{self, ARM64, ELF_HEAD_BYTES as HEAD_BYTES};
+
+use super::install::{InstallError, disk};
 
 /// The architecture of this machine.
 pub(super) const NATIVE: &str = std::env::consts::ARCH;
@@ -15,9 +17,12 @@ pub(super) const NATIVE: &str = std::env::consts::ARCH;
 pub(super) const PACK_FILE: &str = "architecture";
 
 /// Returns the architecture of a pack. `None`: the pack does not record it.
-pub(super) fn pack_architecture(pack: &Path) -> Option<String> {
-    let text = fs::read_to_string(pack.join(PACK_FILE)).ok()?;
-    Some(text.trim().to_owned())
+pub(super) fn pack_architecture(pack: &Path) -> Result<Option<String>, InstallError> {
+    let path = pack.join(PACK_FILE);
+    match fs::read_to_string(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        text => Ok(Some(text.map_err(disk(&path))?.trim().to_owned())),
+    }
 }
 
 /// Returns the architecture of a program's file. `None`: the file does not show it, as for scripts
@@ -29,6 +34,7 @@ pub(super) fn file_architecture(path: &Path) -> Option<&'static str> {
         return None;
     }
     let mut head = [0; HEAD_BYTES];
+    // Harmless: The result only improves a message. The kernel rejects a foreign program anyway.
     File::open(path).ok()?.read_exact(&mut head).ok()?;
     architecture::of_elf(&head).map(|name| if name == ARM64 { "aarch64" } else { name })
 }

@@ -31,6 +31,7 @@ use std::{fs, io};
 
 use hearth_core::ids::MonotonicMs;
 use hearth_core::runtime::install_command;
+use hearth_node::telemetry::admit_log_line;
 pub(crate) use packs::RuntimePacks;
 use serde::{Deserialize, Serialize};
 
@@ -135,6 +136,7 @@ pub(crate) struct Pack {
 type FileStamp = (u64, i64, i64);
 
 fn stamp(dir: &Path) -> Option<FileStamp> {
+    // Harmless: The stamp only detects changes. `read_manifest` reports an unreadable file.
     let meta = fs::metadata(dir.join(MANIFEST)).ok()?;
     Some((meta.ino(), meta.mtime(), meta.mtime_nsec()))
 }
@@ -173,16 +175,17 @@ pub(crate) enum EntryError {
 /// Returns the names of the packs in a directory. There are none if the directory cannot be read.
 #[must_use]
 pub fn installed(runtimes_dir: &Path) -> Vec<String> {
-    let Ok(entries) = fs::read_dir(runtimes_dir) else {
-        return Vec::new();
-    };
-    let mut names: Vec<String> = entries
-        .flatten()
-        .filter(|entry| entry.path().join(MANIFEST).is_file())
-        .filter_map(|entry| entry.file_name().into_string().ok())
-        .collect();
-    names.sort();
-    names
+    let paths = install::list(runtimes_dir).unwrap_or_else(|error| {
+        if let Some(suppressed) = admit_log_line("list runtime packs") {
+            tracing::warn!(%error, suppressed, "cannot list the runtime packs");
+        }
+        Vec::new()
+    });
+    paths
+        .iter()
+        .filter(|path| path.join(MANIFEST).is_file())
+        .filter_map(|path| Some(path.file_name()?.to_str()?.to_owned()))
+        .collect()
 }
 
 /// Whether a pack may have this name. The name is restricted because it becomes part of a file

@@ -26,13 +26,13 @@ pub(super) fn put_aside(pack: &Path, now_ms: u64) -> Result<(), InstallError> {
 }
 
 /// Removes the packs that no sandbox uses any more.
+// Harmless: A pack that remains only takes space, and the next installation tries again.
 pub(super) fn clear(runtimes_dir: &Path, now_ms: u64) {
     let Ok(entries) = fs::read_dir(runtimes_dir.join(DIR)) else {
         return;
     };
     for entry in entries.flatten() {
         if is_unused(&entry.file_name().to_string_lossy(), now_ms) {
-            // A pack that cannot be removed takes space but does no harm.
             let _ = fs::remove_dir_all(entry.path());
         }
     }

@@ -11,7 +11,7 @@ use hearth_node::blocking;
 use hearth_node::clock::SharedClock;
 use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 use super::{FileStamp, Pack, PackError, installed, is_valid_name, read_manifest, stamp};
 
@@ -106,8 +106,8 @@ impl RuntimePacks {
         if let Some(pack) = self.known(name, stamp) {
             return Ok(pack);
         }
-        let stamp = stamp.ok_or_else(not_installed)?;
         let manifest = read_manifest(&dir)?.ok_or_else(not_installed)?;
+        let stamp = stamp.ok_or_else(not_installed)?;
         let root = dir.join(&manifest.root);
         let pack = Arc::new(Pack {
             manifest,
@@ -119,7 +119,7 @@ impl RuntimePacks {
         let old = lock(&self.packs).insert(name.to_owned(), Arc::clone(&pack));
         if let Some(old) = old {
             info!(runtime = name, "a runtime pack was replaced");
-            // `replaced_at` cannot be set yet, because the old pack leaves the cache only once.
+            // Harmless: `replaced_at` is not set yet, because a pack leaves the cache only once.
             let _ = old.replaced_at.set(MonotonicMs(self.clock.monotonic_ms()));
         }
         Ok(pack)
@@ -138,8 +138,14 @@ impl RuntimePacks {
     /// Blocks.
     pub(crate) fn rescan(&self) {
         let check = |name: String| {
-            let pack = self.pack(&name);
-            let pack = pack.inspect_err(|error| debug!(%error, "a runtime pack cannot be used"));
+            let was_unreadable = matches!(self.seen.lock().get(&name), Some(None));
+            let pack = self.pack(&name).inspect_err(|error| {
+                // A pack is absent for a moment while it is replaced.
+                if !was_unreadable && !matches!(error, PackError::NotInstalled { .. }) {
+                    warn!(%error, "a runtime pack cannot be used; install it again");
+                }
+            });
+            // Harmless: The error was logged when the pack became unreadable.
             (name, pack.ok())
         };
         let seen = installed(&self.dir).into_iter().map(check).collect();

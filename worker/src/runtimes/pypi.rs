@@ -11,7 +11,7 @@ use super::build_dir::BuildDir;
 use super::chroot;
 use super::command::{fetch, installer, run};
 use super::debian::{Apt, extract};
-use super::install::{InstallError, disk};
+use super::install::{InstallError, disk, list};
 use super::recipe::{BuildTree, Pypi};
 use super::root::create_skeleton;
 
@@ -77,14 +77,10 @@ pub(super) async fn install(work: &BuildDir, apt: &Apt, pypi: &Pypi) -> Result<(
         }
     }
     let wheels = pip.join("usr/share/python-wheels");
-    let wheel = fs::read_dir(&wheels)
-        .map_err(disk(&wheels))?
-        .flatten()
-        .map(|entry| entry.path())
-        .find(|path| {
-            path.file_name()
-                .is_some_and(|n| n.to_string_lossy().starts_with("pip-"))
-        });
+    let wheel = list(&wheels)?.into_iter().find(|path| {
+        path.file_name()
+            .is_some_and(|n| n.to_string_lossy().starts_with("pip-"))
+    });
     let Some(wheel) = wheel else {
         return Err(InstallError::Step {
             step: "looking for pip".to_owned(),

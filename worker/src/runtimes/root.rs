@@ -1,11 +1,11 @@
 //! The parts of a runtime pack's root file system that no Debian package provides: directories,
 //! users, host names, the certificate bundle and a shell.
 
-use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::{fs, io};
 
-use super::install::{InstallError, disk, write};
+use super::install::{InstallError, disk, list, write};
 use crate::sandbox::hosts;
 
 /// The directories that a root must have. A sandbox's root is read-only, so they cannot be created
@@ -114,11 +114,20 @@ pub(super) fn write_postinst_files(root: &Path) -> Result<(), InstallError> {
 
 /// Replaces an image's `/etc/passwd` and `/etc/group` with those of a sandbox.
 pub(super) fn write_users(root: &Path) -> Result<(), InstallError> {
+    // A write through a symbolic link of the image would change the host's files.
+    if root.join("etc").is_symlink() {
+        return Err(InstallError::Step {
+            step: "writing /etc/passwd".to_owned(),
+            output: "the image's /etc is a symbolic link; use an image in which it is a directory"
+                .to_owned(),
+        });
+    }
     for (path, content) in [("etc/passwd", PASSWD), ("etc/group", GROUP)] {
         let path = root.join(path);
-        // Remove the image's file first, because it may be a symbolic link, which the write would
-        // follow.
-        let _ = fs::remove_file(&path);
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed.map_err(disk(&path))?,
+        }
         write(&path, content.as_bytes())?;
     }
     Ok(())
@@ -149,12 +158,10 @@ pub(super) fn remove_docs(root: &Path) -> Result<(), InstallError> {
 
 /// Builds the certificate bundle as `update-ca-certificates` would.
 fn bundle_certificates(root: &Path) -> Result<(), InstallError> {
-    let dir = root.join("usr/share/ca-certificates/mozilla");
-    let Ok(entries) = fs::read_dir(&dir) else {
+    let paths = list(&root.join("usr/share/ca-certificates/mozilla"))?;
+    if paths.is_empty() {
         return Ok(());
-    };
-    let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-    paths.sort();
+    }
     let mut bundle = Vec::new();
     for path in paths {
         bundle.extend(fs::read(&path).map_err(disk(&path))?);
@@ -188,6 +195,27 @@ pub(super) fn check_merged_usr(root: &Path) -> Result<(), InstallError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn users_are_not_written_through_symbolic_links() {
+        for (link, target) in [("etc", ""), ("etc/passwd", "passwd")] {
+            let (host, root) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+            fs::write(host.path().join("passwd"), "host").unwrap();
+            let path = root.path().join(link);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            symlink(host.path().join(target), path).unwrap();
+            assert_eq!(write_users(root.path()).is_err(), link == "etc");
+            assert_eq!(fs::read(host.path().join("passwd")).unwrap(), b"host");
+        }
+    }
+
+    #[test]
+    fn unreadable_certificates_fail_the_build() {
+        let root = tempfile::tempdir().unwrap();
+        bundle_certificates(root.path()).unwrap();
+        write(&root.path().join("usr/share/ca-certificates/mozilla"), b"").unwrap();
+        assert!(bundle_certificates(root.path()).is_err());
+    }
 
     #[test]
     fn a_root_has_what_a_sandbox_needs() {

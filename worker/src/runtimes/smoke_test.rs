@@ -85,7 +85,7 @@ pub(super) async fn run(
         // If the runtime fails, its exit ends this wait before the limit.
         let responded = tokio::time::timeout(RESPONSES_LIMIT, api.done.notified()).await;
         if let Some(group) = group {
-            // An error means that the runtime has exited.
+            // Harmless: An error means that the runtime has exited.
             let _ = killpg(Pid::from_raw(group), Signal::SIGTERM);
         }
         responded.is_ok()
@@ -210,7 +210,7 @@ impl RehearsalApi {
         if path.ends_with("/response") {
             self.with(|state| state.responded += 1);
         } else if path.ends_with("/error") {
-            let body = body.unwrap_or_default();
+            let body = body.unwrap_or_else(|error| Bytes::from(error.to_string()));
             let text = format!("it reported an error: {}", String::from_utf8_lossy(&body));
             self.with(|state| state.problem = Some(text));
             self.done.notify_one();
@@ -246,10 +246,13 @@ impl RehearsalApi {
                 "Lambda-Runtime-Invoked-Function-Arn",
                 "arn:aws:lambda:us-east-1:000000000000:function:rehearsal",
             );
-        response.body(Full::new(event.into())).unwrap_or_default()
+        response
+            .body(Full::new(event.into()))
+            .expect("the headers are valid constants")
     }
 }
 
+// Harmless: The runtime notices a failed connection too, and then the test fails.
 async fn serve(listener: TcpListener, api: Arc<RehearsalApi>) {
     let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
@@ -259,7 +262,6 @@ async fn serve(listener: TcpListener, api: Arc<RehearsalApi>) {
                 let api = Arc::clone(&api);
                 async move { Ok::<_, Infallible>(api.respond(request).await) }
             });
-            // A connection error is ignored here, because the runtime notices it too.
             let _ = hyper::server::conn::http1::Builder::new()
                 .serve_connection(TokioIo::new(stream), service)
                 .await;

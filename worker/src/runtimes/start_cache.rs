@@ -2,6 +2,7 @@
 //! in the pack's root.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 
 use serde::Deserialize;
@@ -43,8 +44,11 @@ pub(crate) struct SdkStem {
 impl StartCacheConfig {
     /// Reads the configuration in a pack's root, if it has a valid one.
     pub(super) fn read(root: &Path) -> Option<Self> {
-        let text = std::fs::read_to_string(root.join(FILE)).ok()?;
-        toml::from_str(&text)
+        let text = match std::fs::read_to_string(root.join(FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
+            text => text,
+        };
+        text.and_then(|text| toml::from_str::<Self>(&text).map_err(io::Error::other))
             .inspect_err(|error| warn!(?root, %error, "a pack's start-cache.toml is ignored"))
             .ok()
     }
