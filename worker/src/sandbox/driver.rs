@@ -76,8 +76,7 @@ pub trait Driver: Send + Sync + Debug {
     /// # Errors
     /// The errors of [`Driver::start`], and [`DriverError::Unsupported`] where nothing can be
     /// prepared.
-    async fn prepare(&self, spec: SandboxSpec) -> Result<Box<dyn PreparedSandbox>, DriverError> {
-        let _ = spec;
+    async fn prepare(&self, _spec: SandboxSpec) -> Result<Box<dyn PreparedSandbox>, DriverError> {
         Err(DriverError::Unsupported(
             "this driver prepares no sandboxes".to_owned(),
         ))
@@ -130,8 +129,7 @@ pub trait Driver: Send + Sync + Debug {
 
     /// Returns the component that takes and restores snapshots, if the driver of this name has one
     /// (see [`SandboxSpec::driver`]).
-    fn checkpointer(&self, driver: Option<&str>) -> Option<&dyn Checkpointer> {
-        let _ = driver;
+    fn checkpointer(&self, _driver: Option<&str>) -> Option<&dyn Checkpointer> {
         None
     }
 
@@ -520,8 +518,7 @@ pub trait SandboxControl: Send + Sync + Debug {
     ///
     /// # Errors
     /// An IO error when nothing listens on the port, or when the driver cannot connect.
-    async fn connect(&self, port: u16) -> io::Result<Box<dyn RuntimeApiStream>> {
-        let _ = port;
+    async fn connect(&self, _port: u16) -> io::Result<Box<dyn RuntimeApiStream>> {
         Err(io::ErrorKind::Unsupported.into())
     }
 }

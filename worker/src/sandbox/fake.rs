@@ -91,17 +91,19 @@ struct ProcessCommands {
 impl FakeProcesses {
     /// Reports that a process exited or could not be executed.
     pub async fn report(&self, event: ProcessEvent) {
-        // A send error is ignored, because it only means that the worker has exited.
+        // Harmless: An error means that the worker has exited.
         let _ = self.events.send(event).await;
     }
 
     /// Waits until the runtime can start.
     pub async fn runtime_start(&mut self) {
+        // Harmless: An error means that the worker has dropped the sandbox.
         let _ = self.orders.wait_for(|orders| orders.start_runtime).await;
     }
 
     /// Waits for SIGTERM to the runtime.
     pub async fn termination(&mut self) {
+        // Harmless: An error means that the worker has dropped the sandbox.
         let _ = self.orders.wait_for(|orders| orders.terminate).await;
     }
 }
@@ -233,6 +235,7 @@ impl Driver for FakeDriver {
         tokio::spawn(async move {
             let status = tokio::select! {
                 biased;
+                // Harmless: An error means that the control handle was dropped, which kills too.
                 _ = killed.wait_for(|killed| *killed) => ExitStatus::Signaled(9),
                 status = script => status,
             };
@@ -323,13 +326,12 @@ struct FakeControl {
 impl SandboxControl for FakeControl {
     async fn wait(&self) -> ExitReport {
         let mut end = self.end.clone();
+        // Harmless: Only a shutdown of the async runtime loses the report. That counts as a kill.
         let report = end
             .wait_for(Option::is_some)
             .await
             .ok()
             .and_then(|report| *report);
-        // Without an exit report, the sandbox counts as killed. That happens only when the async
-        // runtime shuts down the sandbox's task.
         report.unwrap_or(ExitReport {
             status: ExitStatus::Signaled(9),
             memory_peak_bytes: None,

@@ -64,11 +64,7 @@ impl Interceptor {
             Ok((Self(listener), command.spawn()))
         };
         let joined = std::thread::scope(|scope| scope.spawn(spawning).join());
-        joined.unwrap_or_else(|_| {
-            Err(io::Error::other(
-                "the thread that starts the command panicked",
-            ))
-        })
+        joined.map_err(|_| io::Error::other("the thread that starts the command panicked"))?
     }
 
     /// Handles calls until `stop` is set, or until all processes have exited. `redirect` gets the
@@ -82,7 +78,7 @@ impl Interceptor {
         std::thread::scope(|scope| {
             loop {
                 let mut polled = [PollFd::new(listener, PollFlags::POLLIN)];
-                // After an error, such as an interruption, there are no events.
+                // Harmless: After an error, such as an interruption, there are no events.
                 let _ = poll(&mut polled, STOP_CHECK_MS);
                 let events = polled[0].revents().unwrap_or(PollFlags::empty());
                 if events.intersects(PollFlags::POLLHUP | PollFlags::POLLNVAL)
@@ -94,7 +90,7 @@ impl Interceptor {
                 let Some(Ok(call)) = is_ready.then(|| notify::receive(listener)) else {
                     continue;
                 };
-                // Resuming fails only if the caller has been killed or interrupted meanwhile.
+                // Harmless: Resuming fails only if the caller has been killed or interrupted.
                 let resume = move |errno| drop(notify::resume(listener, call.id, errno));
                 let address = redirect
                     .and_then(|_| read_address(&call))
@@ -141,6 +137,7 @@ fn errno(error: &io::Error) -> i32 {
 }
 
 /// Returns the `sockaddr` of a call, or `None` if the process's memory cannot be read.
+// Harmless: The call then continues unchanged, and the kernel rejects a bad address.
 fn read_address(call: &libc::seccomp_notif) -> Option<Vec<u8>> {
     let [_, pointer, length, ..] = call.data.args;
     let mut address = vec![0; usize::try_from(length & 0xff).ok()?];

@@ -51,6 +51,7 @@ impl OtlpSockets {
             .zip(OTLP_PORTS)
             .filter_map(|(socket, port)| {
                 let listener = listen(socket, loopback(port));
+                // Harmless: The port is in use if the function runs its own collector.
                 listener.and_then(tokio::net::TcpListener::from_std).ok()
             });
         EndpointListener(listeners.collect())

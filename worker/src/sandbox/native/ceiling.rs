@@ -101,7 +101,7 @@ impl Ceilings {
 
 impl Drop for Ceilings {
     fn drop(&mut self) {
-        // The send fails only if the thread has already exited.
+        // Harmless: The send fails only if the thread has already exited.
         let _ = self.stop.try_send(());
         self.adjuster.unpark();
         if let Some(Err(_)) = self.joiner.take().map(JoinHandle::join) {

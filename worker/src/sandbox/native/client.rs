@@ -11,6 +11,7 @@ use std::time::Duration;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::socket::{AddressFamily, Shutdown, SockFlag, SockType, shutdown, socketpair};
 use parking_lot::{Mutex, MutexGuard};
+use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{oneshot, watch};
 
@@ -192,30 +193,27 @@ impl SpawnerClient {
     /// Kills all sandboxes and waits for the spawner to exit.
     pub(super) async fn close(&self) {
         self.hang_up();
+        // Harmless: The wait cannot fail, because `self` owns the sender.
         let _ = self.ended.subscribe().wait_for(|ended| *ended).await;
     }
 
     /// Makes the spawner exit, and its sandboxes with it.
     pub(super) fn hang_up(&self) {
         self.table().closed = true;
-        // The socket is already disconnected when the spawner has exited.
+        // Harmless: The socket is already disconnected when the spawner has exited.
         let _ = shutdown(self.socket.get_ref().as_raw_fd(), Shutdown::Write);
     }
 
     async fn send(&self, message: &[u8], descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
-        loop {
-            let mut ready = self.socket.writable().await?;
-            if let Ok(result) = ready.try_io(|socket| sys::net::send(socket, message, descriptors))
-            {
-                return result;
-            }
-        }
+        let send = |socket: &OwnedFd| sys::net::send(socket, message, descriptors);
+        self.socket.async_io(Interest::WRITABLE, send).await
     }
 
     /// Returns the next reply with its descriptors, or `None` when the spawner has exited.
     async fn receive(&self, buffer: &mut [u8]) -> io::Result<Option<(Reply, Vec<OwnedFd>)>> {
         loop {
             let mut ready = self.socket.readable().await?;
+            // Harmless: The error is `WouldBlock`, so the loop waits again.
             let Ok(received) = ready.try_io(|socket| sys::net::receive(socket, buffer)) else {
                 continue;
             };
@@ -256,8 +254,9 @@ impl SpawnerClient {
         }
         // Kill and reap the spawner. After that, the kernel is known to have sent the parent-death
         // signal to the spawner's children.
-        let _ = process.start_kill();
-        let _ = process.wait().await;
+        if let Err(error) = process.kill().await {
+            tracing::error!(%error, "cannot kill the spawner");
+        }
         for entry in entries.into_values() {
             drop(entry.sandbox.on_exit(None));
         }

@@ -29,6 +29,7 @@ static LOGGED: Once = Once::new();
 /// Clones the sandbox's init process, with the host user `payer` as the creator of its user
 /// namespace. If the kernel denies this, root is the creator instead. Sandboxes then still start,
 /// but share root's per-user resource limits.
+// Harmless: Both errors are reported or returned. Only a closed standard error is ignored.
 pub(super) fn clone_init(payer: u32, cgroup: Option<BorrowedFd<'_>>) -> io::Result<CloneSide> {
     let apart = seteuid(Uid::from_raw(payer))
         .map_err(io::Error::from)

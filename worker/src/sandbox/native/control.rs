@@ -118,8 +118,7 @@ impl Sandbox {
         self: &Arc<Self>,
         killer: Box<dyn Killer>,
     ) -> LinuxControl {
-        // The killer cannot be set already, because the spawner client delivers only the first
-        // start report of a sandbox.
+        // Harmless: The killer is not set yet, because only the first start report is delivered.
         let _ = self.killer.set(killer);
         LinuxControl(Arc::clone(self))
     }
@@ -188,7 +187,7 @@ async fn socket_inside(network: OwnedFd) -> io::Result<TcpSocket> {
             let socket = setns(&network, CloneFlags::CLONE_NEWNET)
                 .map_err(io::Error::from)
                 .and_then(|()| socket2::Socket::new(Domain::IPV4, Type::STREAM, None));
-            // The caller may have stopped waiting.
+            // Harmless: The caller may have stopped waiting.
             let _ = done.send(socket);
         })?;
     let socket = created.await.map_err(io::Error::other)??;
@@ -241,12 +240,11 @@ impl LinuxControl {
 impl SandboxControl for LinuxControl {
     async fn wait(&self) -> ExitReport {
         let mut end = self.0.end.subscribe();
-        let report = end
+        let report = *end
             .wait_for(Option::is_some)
             .await
-            .ok()
-            .and_then(|report| *report);
-        report.expect("the sender lives in self, and the value waited for is Some")
+            .expect("the sender lives in self");
+        report.expect("the awaited value is Some")
     }
 
     fn kill(&self) {

@@ -9,6 +9,7 @@ use crate::sandbox::driver::CpuTimes;
 const TICK_US: u64 = 10_000;
 
 /// Reads the counters from the kernel. The result has no quota.
+// Harmless: The counters are optional, and a container may hide them. `None` means unknown.
 pub(super) fn read() -> Option<CpuTimes> {
     let allowed = sched_getaffinity(Pid::this()).ok()?;
     let stat = std::fs::read_to_string("/proc/stat").ok()?;

@@ -20,6 +20,7 @@ pub(super) fn diagnose(no_cgroups: Option<&str>, allow_no_cgroups: bool) -> Vec<
                 .to_owned(),
         );
     }
+    // Harmless: A kernel of unknown version is tried, and fails at the first call that it lacks.
     if let Ok(release) = fs::read_to_string("/proc/sys/kernel/osrelease")
         && kernel_version(&release).is_some_and(|version| version < KERNEL_MIN)
     {
@@ -34,7 +35,10 @@ pub(super) fn diagnose(no_cgroups: Option<&str>, allow_no_cgroups: bool) -> Vec<
             true,
             "user namespaces are switched off: set sysctl user.max_user_namespaces > 0".to_owned(),
         ),
-        Err(_) => add(true, "the kernel has no user namespaces".to_owned()),
+        Err(error) => add(
+            true,
+            format!("the kernel has no user namespaces (max_user_namespaces: {error})"),
+        ),
     }
     if !std::path::Path::new("/proc/sys/kernel/seccomp").exists() {
         add(true, "the kernel has no seccomp filters".to_owned());

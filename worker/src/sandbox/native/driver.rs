@@ -108,6 +108,7 @@ impl NativeDriver {
             });
         }
         let (cleaner, thread) = Cleaner::start().map_err(setup("start the cleaner"))?;
+        // Harmless: The error is among the diagnoses, and is fatal unless the operator allows it.
         let hierarchy: Option<Arc<dyn CgroupHierarchy>> = hierarchy.ok().map(Arc::from);
         let groups = match &hierarchy {
             Some(hierarchy) => {
@@ -167,6 +168,7 @@ impl NativeDriver {
 /// Raises this process's open file limit as far as possible, and returns the number of sandboxes
 /// for which it is enough. The spawner inherits the limit. It must never run out of descriptors,
 /// because it would exit and take all sandboxes with it.
+// Harmless: Reading the limit cannot fail. The caller reports a limit that stays too low.
 fn sandboxes_with_descriptors() -> u32 {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else {
         return u32::MAX;
@@ -441,6 +443,7 @@ impl Driver for NativeDriver {
 
     fn memory_usage(&self) -> Option<MemoryUsage> {
         let used_mib = self.hierarchy.as_ref()?.memory_used_bytes()? >> 20;
+        // Harmless: The measurement is optional, and `None` tells the caller that it is unknown.
         let host = std::fs::read_to_string("/proc/meminfo").ok()?;
         let reserve_mib = parse_meminfo(&host, "MemTotal:")? / HOST_RESERVE_DIVISOR;
         let available_mib = parse_meminfo(&host, "MemAvailable:")?;
@@ -461,10 +464,10 @@ impl Driver for NativeDriver {
     async fn shutdown(&self) {
         let parts = self.parts.lock().take();
         let parts = parts.and_then(Arc::into_inner);
-        if let Some(egress) = parts.and_then(|parts| parts.egress) {
-            // The result can be ignored, because `remove` itself logs a warning about anything that
-            // it cannot remove.
-            let _ = tokio::task::spawn_blocking(move || egress.remove()).await;
+        if let Some(egress) = parts.and_then(|parts| parts.egress)
+            && let Err(error) = tokio::task::spawn_blocking(move || egress.remove()).await
+        {
+            tracing::error!(%error, "cannot remove the sandboxes' network");
         }
         let client = self.client.lock().await.take();
         if let Some(client) = client {
@@ -474,22 +477,19 @@ impl Driver for NativeDriver {
         if let Some(cleaner) = cleaner {
             // This wait is bounded, because the cleaner thread gives up on each busy cgroup after a
             // while and then exits.
-            let _ = tokio::task::spawn_blocking(move || cleaner.join()).await;
+            if let Err(error) = tokio::task::spawn_blocking(move || cleaner.join()).await {
+                tracing::error!(%error, "cannot wait for the cleanup of sandboxes");
+            }
         }
         if let Some(hierarchy) = &self.hierarchy {
             hierarchy.retire();
         }
-        // Remove the mount point directories if they are empty. A failure is harmless, because the
-        // next start of the worker reuses them.
-        for place in [
-            self.config.state_dir.join("dev"),
-            self.config.state_dir.join("stage"),
-        ] {
-            let _ = std::fs::remove_dir(place);
-        }
+        let state = &self.config.state_dir;
+        // Harmless: The worker's next start overwrites the file.
         let _ = std::fs::remove_file(self.config.resolv_conf());
-        let _ = std::fs::remove_dir(&self.config.state_dir);
-        if let Some(directory) = &self.config.scratch_dir {
+        let directories = [state.join("dev"), state.join("stage"), state.clone()];
+        for directory in directories.iter().chain(&self.config.scratch_dir) {
+            // Harmless: The worker's next start reuses a directory that is not empty.
             let _ = std::fs::remove_dir(directory);
         }
     }
@@ -498,9 +498,17 @@ impl Driver for NativeDriver {
 #[async_trait]
 impl PrivateNetworks for NativeDriver {
     fn devices(&self) -> Vec<String> {
-        let Ok(devices) = nix::net::if_::if_nameindex() else {
-            return Vec::new();
+        let devices = match nix::net::if_::if_nameindex() {
+            Ok(devices) => devices,
+            Err(error) => {
+                if let Some(suppressed) = hearth_node::telemetry::admit_log_line("network devices")
+                {
+                    tracing::warn!(%error, suppressed, "cannot list the host's network devices");
+                }
+                return Vec::new();
+            }
         };
+        // Harmless: No subnet can name a device whose name is not UTF-8.
         let names = devices.iter().filter_map(|one| one.name().to_str().ok());
         names.map(str::to_owned).collect()
     }

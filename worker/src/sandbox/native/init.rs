@@ -102,6 +102,7 @@ pub(crate) fn run(mut plan: InitPlan, socket: OwnedFd) -> ! {
     if let Err(error) = drop_privileges(&plan, &socket) {
         fail(&socket, error.step, error.errno)
     }
+    // Harmless: The socket for a report is lost. The spawner reports the early exit.
     let Ok([socket]) = sys::process::keep_only([socket]) else {
         sys::process::exit_now(1)
     };
@@ -141,8 +142,7 @@ pub(super) fn fail(socket: &OwnedFd, step: String, errno: i32) -> ! {
 }
 
 pub(super) fn report(socket: &OwnedFd, message: &InitReport) {
-    // A send error is ignored. It means that the spawner has exited, and the parent-death signal
-    // then terminates this process.
+    // Harmless: An error means that the spawner has exited, which also kills this process.
     let _ = sys::net::send(socket, &encode(message), &[]);
 }
 
@@ -270,6 +270,7 @@ pub(super) fn watch(program: Pid, socket: &OwnedFd) -> ! {
             Ok((pid, status)) if pid == program => break status,
             Ok(_orphan) => {}
             Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+            // Harmless: Init has no child left, and the spawner reports its exit.
             Err(_) => sys::process::exit_now(1),
         }
     };

@@ -185,9 +185,8 @@ async fn accept(listeners: &[tokio::net::TcpListener]) -> io::Result<Box<dyn Run
         });
         match accepted.await {
             Ok((stream, _)) => {
-                // Disable Nagle's algorithm, because the worker responds in small writes, and
-                // together with delayed acknowledgements it would add 40 ms. An error is ignored,
-                // because the next read reports a closed connection.
+                // Nagle's algorithm and delayed acknowledgements would delay small writes by 40 ms.
+                // Harmless: This fails only for a closed connection, which the next read reports.
                 let _ = stream.set_nodelay(true);
                 return Ok(Box::new(stream));
             }

@@ -109,6 +109,7 @@ fn run_alone(runtime: RuntimeProgram<'_>, worker: &OwnedFd) -> Result<Infallible
                 })
             }
             Err(error) if error.kind() != io::ErrorKind::Interrupted => sys::process::exit_now(1),
+            // Harmless: The process was an orphan, or a signal interrupted the wait.
             Ok(_) | Err(_) => {}
         }
     }

@@ -34,6 +34,7 @@ pub(in crate::sandbox) fn create_user_namespace(uid_base: u32) -> Result<File, S
         // The child only keeps the new namespace alive: it blocks in the read until the parent
         // closes its end of the socket.
         drop(ours);
+        // Harmless: The child exits whatever the result is.
         let _ = inside.read(&mut [0]);
         exit_now(0)
     };

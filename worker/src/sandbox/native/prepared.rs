@@ -22,7 +22,8 @@ use super::owners;
 use super::parts::join_private;
 use super::rootfs::c_string;
 use super::wire::{
-    AssignOrder, INIT_REPORT_MAX, MESSAGE_MAX, MountRequest, OrderReport, StartFailure, encode,
+    AssignOrder, MESSAGE_MAX, MountRequest, OrderReport, StartFailure, encode, log_lost_report,
+    receive,
 };
 use crate::sandbox::driver::{DriverError, PreparedSandbox, SandboxSpec, StartedSandbox};
 use crate::sandbox::private::{PrivateInterface, PrivateLink};
@@ -211,20 +212,16 @@ fn clone(mount: &MountRequest, users: &File) -> io::Result<OwnedFd> {
 /// On success the sandbox's loader process sends `Started`, and the socket closes once the program
 /// was executed. If a step fails, the response is that failure.
 async fn receive_report(orders: &AsyncFd<OwnedFd>) -> Option<OrderReport> {
-    let mut buffer = [0; INIT_REPORT_MAX];
     let mut started = None;
     loop {
-        let mut ready = orders.readable().await.ok()?;
-        let Ok(received) = ready.try_io(|socket| sys::net::receive(socket, &mut buffer)) else {
-            continue;
-        };
-        let (length, _) = received.ok()?;
-        if length == 0 {
-            return started;
-        }
-        match serde_json::from_slice(&buffer[..length]).ok()? {
-            OrderReport::Started => started = Some(OrderReport::Started),
-            failed @ OrderReport::Failed(_) => return Some(failed),
+        match receive::<OrderReport>(orders)
+            .await
+            .inspect_err(log_lost_report)
+            .ok()?
+        {
+            None => return started,
+            Some(OrderReport::Started) => started = Some(OrderReport::Started),
+            Some(failed @ OrderReport::Failed(_)) => return Some(failed),
         }
     }
 }

@@ -10,7 +10,7 @@ use nix::unistd::pipe2;
 use tokio::io::unix::AsyncFd;
 use tokio::net::unix::pipe::Receiver;
 
-use super::wire::{INIT_REPORT_MAX, InitCommand, ProcessReport, ProgramExit, encode};
+use super::wire::{InitCommand, ProcessReport, ProgramExit, encode, log_lost_report, receive};
 use crate::sandbox::driver::{ExitStatus, ProcessControl, ProcessEvent, StartedExtensions};
 use crate::sandbox::sys;
 
@@ -41,26 +41,16 @@ impl NativeProcesses {
 #[async_trait]
 impl ProcessControl for NativeProcesses {
     async fn next(&self) -> Option<ProcessEvent> {
-        let mut buffer = [0; INIT_REPORT_MAX];
-        loop {
-            let mut ready = self.0.readable().await.ok()?;
-            let Ok(received) = ready.try_io(|socket| sys::net::receive(socket, &mut buffer)) else {
-                continue;
-            };
-            let (length, _) = received.ok().filter(|(length, _)| *length > 0)?;
-            let report = serde_json::from_slice(&buffer[..length]).ok()?;
-            return Some(match report {
-                ProcessReport::ExecFailed(process, errno) => {
-                    ProcessEvent::ExecFailed(process, errno)
-                }
-                ProcessReport::Ended(process, ProgramExit::Exited(code)) => {
-                    ProcessEvent::Ended(process, ExitStatus::Exited(code))
-                }
-                ProcessReport::Ended(process, ProgramExit::Signaled(signal)) => {
-                    ProcessEvent::Ended(process, ExitStatus::Signaled(signal))
-                }
-            });
-        }
+        let report = receive::<ProcessReport>(&self.0).await;
+        Some(match report.inspect_err(log_lost_report).ok()?? {
+            ProcessReport::ExecFailed(process, errno) => ProcessEvent::ExecFailed(process, errno),
+            ProcessReport::Ended(process, ProgramExit::Exited(code)) => {
+                ProcessEvent::Ended(process, ExitStatus::Exited(code))
+            }
+            ProcessReport::Ended(process, ProgramExit::Signaled(signal)) => {
+                ProcessEvent::Ended(process, ExitStatus::Signaled(signal))
+            }
+        })
     }
 
     fn start_runtime(&self) -> io::Result<()> {

@@ -116,11 +116,11 @@ fn prepare(worker: &OwnedFd) -> Result<Option<Spawner>, StepError> {
     ]);
     sys::process::default_signals();
     ignored.thread_block().step(|| "block signals".to_owned())?;
-    // The error is ignored: `setsid` fails only for a process that already leads its process group,
-    // and such a process needs no session of its own.
+    // Harmless: This fails only for the leader of a process group, which needs no new session.
     let _ = setsid();
     // Raise a hard core dump limit of 0 to `CORE_BYTES`, because sandboxes inherit the limit and
-    // could not raise it themselves. If the spawner may not raise it either, it stays 0.
+    // could not raise it themselves.
+    // Harmless: If the spawner may not raise it either, it stays 0.
     if let Ok((soft, 0)) = getrlimit(Resource::RLIMIT_CORE) {
         let _ = setrlimit(Resource::RLIMIT_CORE, soft, CORE_BYTES);
     }
@@ -286,6 +286,7 @@ impl Spawner {
         setns(&netns, CloneFlags::CLONE_NEWNET)
             .step(|| "enter the network namespace".to_owned())?;
         let cloned = clone_init(request.uid_base, cgroup.as_ref().map(AsFd::as_fd));
+        // Harmless: The error is returned below, after the spawner has left the namespace.
         if let Ok(CloneSide::Child) = cloned {
             // Init closes its copy of the spawner's end of the socket. Otherwise it would never
             // notice that the spawner has exited.
@@ -307,7 +308,9 @@ impl Spawner {
             closing: false,
         };
         if let Err(error) = self.release(&child, &plan.trees, request.uid_base) {
+            // Harmless: This fails only if init has exited. The error that matters is returned.
             let _ = sys::process::signal_process(&child.pidfd, libc::SIGKILL);
+            // Harmless: At worst a zombie remains until the spawner exits.
             let _ = sys::process::wait_for(Some(pid));
             return Err(error);
         }

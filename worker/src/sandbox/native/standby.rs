@@ -56,6 +56,7 @@ pub(super) fn run(plan: &InitPlan, worker: OwnedFd, socket: OwnedFd) -> ! {
         Err(error) => fail_with(&socket, "create a channel", &error),
     };
     let kept = sys::process::keep_only([inside.into(), channel.into(), worker, socket]);
+    // Harmless: The socket for a report is lost. The spawner reports the early exit.
     let Ok([inside, channel, worker, socket]) = kept else {
         sys::process::exit_now(1)
     };
@@ -96,8 +97,7 @@ pub(super) fn run(plan: &InitPlan, worker: OwnedFd, socket: OwnedFd) -> ! {
             watch(program, &socket)
         }
         Ok(None) if is_stem => {
-            // A failure needs no report, because init detects it when this process exits and the
-            // channel closes.
+            // Harmless: Init reports the failure when this process exits and the channel closes.
             let _ = become_stem(plan, &ends.inside);
             sys::process::exit_now(127)
         }
@@ -115,8 +115,7 @@ fn fail_with(socket: &OwnedFd, step: &str, error: &std::io::Error) -> ! {
 }
 
 fn send_report(worker: &OwnedFd, message: &OrderReport) {
-    // A send error is ignored. It means that the worker has exited, which also terminates the
-    // spawner and then this process.
+    // Harmless: An error means that the worker has exited, which also terminates this process.
     let _ = sys::net::send(worker, &encode(message), &[]);
 }
 
@@ -147,6 +146,7 @@ fn await_ready(ends: SocketEnds) {
 /// Runs the loader, the process that mounts the function's code and forwards the worker's
 /// assignment to the waiting program. If the loader fails or exits without an assignment, the
 /// program exits too.
+// Harmless: The name is cosmetic. Without an order the loader exits, which the worker sees.
 fn run_loader(ends: SocketEnds) -> ! {
     let SocketEnds {
         inside,
@@ -203,6 +203,7 @@ fn prefault(buffer: &mut [u8]) {
     for byte in buffer.iter_mut().take(USUAL_BYTES).step_by(1_024) {
         *byte = 1;
     }
+    // Harmless: The result is unused. Only the page faults matter.
     let read: Option<AssignOrder> = serde_json::from_slice(&encode(&order)).ok();
     let owner = read.map(|order| ExecveArguments::read(&message(&order)));
     std::hint::black_box((owner, encode(&OrderReport::Started)));
@@ -241,6 +242,7 @@ impl ExecveArguments {
     /// loader exited while sending it.
     fn read(message: &[u8]) -> Option<Self> {
         let words = message.split_inclusive(|byte| *byte == 0);
+        // Harmless: Only the last word can lack its NUL byte, if the loader died while it wrote.
         let mut words = words
             .map_while(|word| Some(std::ffi::CStr::from_bytes_with_nul(word).ok()?.to_owned()));
         let cwd = words.next()?;
@@ -267,6 +269,7 @@ fn await_owner(ends: SocketEnds) -> ! {
     prefault(&mut message);
     message.clear();
     let read = inside.read_to_end(&mut message);
+    // Harmless: This process cannot log. The worker sees the sandbox exit.
     let Some(owner) = read.ok().and_then(|_| ExecveArguments::read(&message)) else {
         sys::process::exit_now(1)
     };

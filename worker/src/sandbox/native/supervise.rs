@@ -62,6 +62,7 @@ pub(super) fn run(plan: &InitPlan, supervised: SupervisionPlan, socket: OwnedFd)
         output,
         worker,
     } = supervised;
+    // Harmless: The socket for a report is lost. The spawner reports the early exit.
     let Ok([socket, worker, output]) = sys::process::keep_only([socket, worker, output]) else {
         sys::process::exit_now(1)
     };
@@ -170,9 +171,9 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Reports to the worker. Errors are ignored: when the worker exits, so does the spawner, and
-    /// then this process.
+    /// Reports to the worker.
     fn report(&self, message: &ProcessReport) {
+        // Harmless: An error means that the worker has exited, which also terminates this process.
         let _ = sys::net::send(&self.worker, &encode(message), &[]);
     }
 
@@ -184,10 +185,12 @@ impl Supervisor<'_> {
             ];
             match poll(&mut sources, PollTimeout::NONE) {
                 Ok(_) | Err(Errno::EINTR) => {}
+                // Harmless: Init cannot log. Its exit kills the sandbox, and the spawner reports that.
                 Err(_) => sys::process::exit_now(1),
             }
             let [has_message, is_ended] = sources.map(|source| source.any().unwrap_or(false));
             if is_ended {
+                // Harmless: The signals only wake this loop, and `reap` finds the exited processes.
                 while let Ok(Some(_)) = ends.read_signal() {}
                 self.reap();
             }
@@ -219,8 +222,8 @@ impl Supervisor<'_> {
                 }
             }
             (Ok(InitCommand::KillRuntime), Some((pid, _))) => {
-                // The signal goes to the process group that the runtime leads. The group may
-                // already be exiting.
+                // The signal goes to the process group that the runtime leads.
+                // Harmless: The group may have exited already.
                 let _ = kill(Pid::from_raw(-pid.as_raw()), Signal::SIGKILL);
             }
             // The runtime is already running, or has exited. There is nothing to do.
@@ -232,6 +235,7 @@ impl Supervisor<'_> {
 
     /// Reaps all processes that exited, including orphans.
     fn reap(&mut self) {
+        // Harmless: An error means that no child is left.
         while let Ok(Some((pid, status))) = sys::process::reap() {
             let Some(place) = self.running.iter().position(|(running, _)| *running == pid) else {
                 continue;

@@ -3,11 +3,18 @@
 //! Worker and spawner are the same executable, so the format needs no versions. One message is one
 //! packet of a `SOCK_SEQPACKET` unix socket. Descriptors travel beside it.
 
+use std::io;
+use std::os::fd::OwnedFd;
 use std::path::Path;
 
+use hearth_node::telemetry::admit_log_line;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
 use crate::sandbox::driver::SandboxProcess;
+use crate::sandbox::sys;
 
 /// The maximum message size in bytes. The environment of a function is at most 4 KiB, and a layer
 /// list is short. The value is below the default send buffer of a unix socket (208 KiB), into which
@@ -180,4 +187,28 @@ pub(crate) const INIT_REPORT_MAX: usize = 1024;
 /// Serialises a message.
 pub(crate) fn encode<T: Serialize>(message: &T) -> Vec<u8> {
     serde_json::to_vec(message).expect("plain structs with string keys always serialise")
+}
+
+/// Returns the next report from a sandbox's init or shim, or `None` when that has exited. Safe to
+/// cancel.
+pub(in crate::sandbox) async fn receive<T: DeserializeOwned>(
+    socket: &AsyncFd<OwnedFd>,
+) -> io::Result<Option<T>> {
+    let mut buffer = [0; INIT_REPORT_MAX];
+    let read = |socket: &OwnedFd| sys::net::receive(socket, &mut buffer);
+    let received = socket.async_io(Interest::READABLE, read).await;
+    match received {
+        Ok((0, _)) => Ok(None),
+        Ok((length, _)) => Ok(Some(serde_json::from_slice(&buffer[..length])?)),
+        // The peer exited without reading all of its messages.
+        Err(error) if error.kind() == io::ErrorKind::ConnectionReset => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Logs an error of [`receive`] for a caller that then treats the sandbox as exited.
+pub(in crate::sandbox) fn log_lost_report(error: &io::Error) {
+    if let Some(suppressed) = admit_log_line("sandbox report") {
+        tracing::warn!(%error, suppressed, "cannot read a report from a sandbox");
+    }
 }

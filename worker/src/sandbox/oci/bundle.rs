@@ -162,7 +162,8 @@ pub(super) fn has_error(log: &str) -> bool {
 
 /// Whether the output of the OCI runtime's `state` command shows that the program was executed.
 pub(super) fn is_running(state: &[u8]) -> bool {
-    let state = serde_json::from_slice::<Value>(state).unwrap_or_default();
+    // Harmless: The output is empty until the runtime knows the sandbox, and the shim asks again.
+    let state = serde_json::from_slice::<Value>(state).unwrap_or(Value::Null);
     matches!(state["status"].as_str(), Some("running" | "stopped"))
 }
 
@@ -173,6 +174,7 @@ const MESSAGE_MAX: usize = 300;
 /// objects, with or without newlines between them. A log in any other format is returned unchanged.
 fn errors(log: &str) -> Vec<String> {
     let entries = serde_json::Deserializer::from_str(log).into_iter::<Value>();
+    // Harmless: A log that is not JSON is returned as text below.
     let errors: Vec<String> = entries
         .map_while(Result::ok)
         .filter(|entry| entry["level"] == "error" || entry["level"] == "fatal")

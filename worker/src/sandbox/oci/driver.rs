@@ -25,7 +25,7 @@ use crate::sandbox::native::driver::{NativeDriver, SandboxParts};
 use crate::sandbox::native::processes::ExtensionChannels;
 use crate::sandbox::native::slots::Slot;
 use crate::sandbox::native::wire::{
-    INIT_REPORT_MAX, InitReport, ProgramExit, StartFailure, StartRequest, encode,
+    InitReport, ProgramExit, StartFailure, StartRequest, encode, log_lost_report, receive,
 };
 use crate::sandbox::native::{SpawnerCommand, cgroup};
 use crate::sandbox::sys;
@@ -219,7 +219,7 @@ async fn wait_for_init(
 
 /// Waits for the report of a shim or an init that the program was executed.
 async fn wait_until_started(socket: &AsyncFd<OwnedFd>, program: String) -> Result<(), DriverError> {
-    let report = tokio::time::timeout(START_DEADLINE, receive(socket)).await;
+    let report = tokio::time::timeout(START_DEADLINE, receive::<InitReport>(socket)).await;
     match report {
         Ok(Ok(Some(InitReport::Started))) => Ok(()),
         Ok(Ok(Some(InitReport::Failed(StartFailure::Exec { errno })))) => Err(DriverError::Exec {
@@ -263,12 +263,12 @@ impl ShimSandbox {
                     network: Arc::downgrade(&self.network),
                 };
                 let control = self.sandbox.on_started(Box::new(killer));
-                // The caller may have stopped waiting. The control handle is then dropped, which
-                // kills the sandbox.
+                // Harmless: If the caller stopped waiting, the dropped handle kills the sandbox.
                 let _ = response.send(Ok(control));
                 self.keep().await;
             }
             Err(error) => {
+                // Harmless: The caller has stopped waiting, so nobody needs this sandbox.
                 let _ = response.send(Err(error));
                 self.end(None).await;
             }
@@ -276,11 +276,12 @@ impl ShimSandbox {
     }
 
     async fn keep(self) {
-        let end = match receive(&self.socket).await {
-            Ok(Some(InitReport::Ended(end))) => Some(end),
+        let report = receive::<InitReport>(&self.socket).await;
+        let end = match report.inspect_err(log_lost_report).ok().flatten() {
+            Some(InitReport::Ended(end)) => Some(end),
             // The shim was killed. Any processes that it left are killed when the sandbox's cgroup
             // is cleared.
-            Ok(_) | Err(_) => None,
+            _ => None,
         };
         self.end(end).await;
     }
@@ -292,39 +293,22 @@ impl ShimSandbox {
         // would not close it, because the `ShimKiller` shares it for as long as the control handle
         // lives.
         let raw = std::os::fd::AsRawFd::as_raw_fd(self.socket.get_ref());
+        // Harmless: The socket is already disconnected when the shim has exited.
         let _ = nix::sys::socket::shutdown(raw, nix::sys::socket::Shutdown::Write);
         let ended = tokio::time::timeout(CLEAR_DEADLINE, self.shim.wait()).await;
         if ended.is_err() {
             tracing::warn!("the shim of a sandbox did not end; it is killed");
+            // Harmless: This fails only if the shim has exited meanwhile.
             let _ = self.shim.kill().await;
         }
         // Kill any processes left in the cgroup, because a shim that was killed has cleaned up
         // nothing. The cgroup is removed only now, after the OCI runtime has finished with it.
-        let clear = move || group.is_none_or(|owned| cgroup::clear(owned.group()));
-        if !matches!(hearth_node::blocking::run(clear).await, Ok(true)) {
-            tracing::error!(
-                "processes of a sandbox cannot be killed; its user ids are not used again"
-            );
+        let clear = move || group.map_or(Ok(()), |owned| cgroup::clear(owned.group()));
+        let cleared = hearth_node::blocking::run(clear).await;
+        if let Err(error) = cleared.map_err(io::Error::other).flatten() {
+            tracing::error!(%error, "processes of a sandbox cannot be killed; its user ids are not used again");
             std::mem::forget(self.slot);
         }
-    }
-}
-
-/// Returns the next report, or `None` when the shim has exited.
-async fn receive(socket: &AsyncFd<OwnedFd>) -> io::Result<Option<InitReport>> {
-    let mut buffer = vec![0; INIT_REPORT_MAX];
-    loop {
-        let mut ready = socket.readable().await?;
-        let Ok(received) = ready.try_io(|socket| sys::net::receive(socket, &mut buffer)) else {
-            continue;
-        };
-        let (length, _) = received?;
-        if length == 0 {
-            return Ok(None);
-        }
-        return serde_json::from_slice(&buffer[..length])
-            .map(Some)
-            .map_err(io::Error::from);
     }
 }
 

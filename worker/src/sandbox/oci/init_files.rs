@@ -32,7 +32,10 @@ impl InitFiles {
             .env("LD_TRACE_LOADED_OBJECTS", "1")
             .stdin(Stdio::null())
             .output();
-        let listing = traced.map(|output| output.stdout).unwrap_or_default();
+        let listing = traced.map(|output| output.stdout).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot list the libraries that an OCI sandbox's init needs");
+            Vec::new()
+        });
         let mut files = parse(&String::from_utf8_lossy(&listing));
         files.push(InitFile {
             name: INIT.to_owned(),
@@ -49,6 +52,7 @@ impl InitFiles {
     pub(super) fn apply(&self, start: &mut StartRequest) {
         let inside = |name: &str| format!("{DIRECTORY}/{name}");
         for InitFile { name, source } in &self.files {
+            // Harmless: If the file is missing, mounting it fails and reports that.
             let source = source.canonicalize().unwrap_or_else(|_| source.clone());
             start
                 .mounts

@@ -66,6 +66,7 @@ fn serve() -> Result<(), StepError> {
     let socket = Arc::new(sys::process::adopt(socket));
     // Start a new session, so that terminal signals reach only the worker, which shuts its
     // sandboxes down cleanly.
+    // Harmless: This fails only for the leader of a process group, which needs no new session.
     let _ = setsid();
     let mut buffer = vec![0; MESSAGE_MAX];
     let (length, descriptors) =
@@ -91,7 +92,8 @@ fn serve() -> Result<(), StepError> {
     let end = shim.await_end(waiter);
     report(&socket, &InitReport::Ended(end))?;
     // Delay the cleanup until the worker closes the connection, because it first reads the cgroup's
-    // counters. An error means that the worker has exited.
+    // counters.
+    // Harmless: An error also means that the connection is closed.
     let _ = orders.recv();
     shim.clear();
     Ok(())
@@ -116,6 +118,7 @@ fn listen(socket: Arc<OwnedFd>, shim: Arc<Shim>) -> Result<Receiver<()>, StepErr
             let is_graceful = matches!(&received, Ok((length, _)) if word[..*length] == *TERMINATE);
             shim.signal(if is_graceful { "TERM" } else { "KILL" });
             if !matches!(received, Ok((1.., _))) {
+                // Harmless: An error means that the shim is already exiting.
                 let _ = closed.send(());
                 return;
             }
@@ -196,7 +199,8 @@ impl Shim {
     }
 
     fn read_log(&self) -> String {
-        fs::read_to_string(self.log()).unwrap_or_default()
+        // Harmless: A runtime that had nothing to log may not have created the file.
+        fs::read_to_string(self.log()).unwrap_or_else(|_| String::new())
     }
 
     fn pid_file(&self) -> PathBuf {
@@ -286,8 +290,7 @@ impl Shim {
                 return Ok(child);
             }
             if waited >= CALL_DEADLINE {
-                let _ = child.kill();
-                let _ = child.wait();
+                kill_and_reap(&mut child);
                 return Err(StartFailure::Setup {
                     step: "wait for run".to_owned(),
                     errno: Errno::ETIMEDOUT as i32,
@@ -430,8 +433,7 @@ impl Shim {
                 return Ok(status.success());
             }
             if waited >= CALL_DEADLINE {
-                let _ = child.kill();
-                let _ = child.wait();
+                kill_and_reap(&mut child);
                 return Err(Errno::ETIMEDOUT.into());
             }
             thread::park_timeout(CALL_PAUSE);
@@ -450,40 +452,53 @@ impl Shim {
                     Ok(_) | Err(Errno::EINTR) => {}
                     // The process is not a child of the shim. A runtime that keeps the process as
                     // its own child needs `exit_status = "wait"`.
-                    Err(_) => return ProgramExit::Signaled(libc::SIGKILL),
+                    Err(error) => {
+                        self.print_error("wait", &error);
+                        return ProgramExit::Signaled(libc::SIGKILL);
+                    }
                 }
             },
             WaitTarget::Run(mut child) => match child.wait().map(|status| status.code()) {
                 Ok(Some(code)) => from_exit_code(code),
                 // The OCI runtime's `run` process was killed, so the program's exit status is
                 // unknown.
-                Ok(None) | Err(_) => ProgramExit::Signaled(libc::SIGKILL),
+                Ok(None) => ProgramExit::Signaled(libc::SIGKILL),
+                Err(error) => {
+                    self.print_error("wait", &error);
+                    ProgramExit::Signaled(libc::SIGKILL)
+                }
             },
         }
     }
 
-    /// Sends a signal to the sandbox's first process. A process that has exited is not an error. Errors are
-    /// ignored, because no caller could handle them.
+    /// Sends a signal to the sandbox's first process. A process that has exited is not an error.
     fn signal(&self, name: &str) {
         if let Some((file, word)) = &self.thaw {
             let mut file = file;
+            // Harmless: The group may be gone. The worker thaws it too when it clears the cgroup.
             let _ = file.write_all(word.as_bytes());
         }
         let mut kill = self.runtime("kill");
         kill.arg(&self.request.id).arg(name);
-        let _ = Self::run_to_end(kill);
+        if let Err(error) = Self::run_to_end(kill) {
+            self.print_error("kill", &error);
+        }
+    }
+
+    /// Writes to the worker's standard error, because the shim has no logger.
+    fn print_error(&self, step: &str, error: &dyn std::fmt::Debug) {
+        let id = &self.request.id;
+        // Harmless: With standard error closed, the shim has nowhere to report to.
+        let _ = writeln!(io::stderr(), "hearth oci shim: {id}: {step}: {error:?}");
     }
 
     /// Removes the files of the runtime and the shim.
+    // Harmless: The worker's next start removes what remains of a bundle, or logs a warning.
     fn clear(&self) {
         let mut delete = self.runtime("delete");
         delete.arg("--force");
         if let Err(failure) = self.call("delete", delete) {
-            let _ = writeln!(
-                io::stderr(),
-                "hearth oci shim: {}: {failure:?}",
-                self.request.id
-            );
+            self.print_error("delete", &failure);
         }
         // The bundle's mount points are removed without recursing into them. The mounts themselves
         // disappear with this process.
@@ -501,6 +516,12 @@ impl Shim {
         }
         let _ = fs::remove_dir(self.directory());
     }
+}
+
+// Harmless: The process may have exited already, and the callers report their timeout.
+fn kill_and_reap(child: &mut Child) {
+    let _ = child.kill();
+    let _ = child.wait();
 }
 
 fn read_pid(file: &Path) -> Result<Pid, StepError> {

@@ -162,7 +162,9 @@ pub fn detect(worker_id: &str) -> Result<Box<dyn CgroupHierarchy>, String> {
     let controllers = mounts
         .unified
         .as_ref()
-        .map(|root| read_words(&root.join("cgroup.controllers")));
+        .map(|root| read_words(&root.join("cgroup.controllers")))
+        .transpose()
+        .map_err(|error| format!("cannot read cgroup.controllers: {error}"))?;
     match (mounts.unified, controllers) {
         (Some(root), Some(has))
             if ["memory", "pids", "cpu"]
@@ -188,10 +190,15 @@ pub fn detect(worker_id: &str) -> Result<Box<dyn CgroupHierarchy>, String> {
 /// A hierarchy is included only if this process, and so each sandbox, is in its root cgroup.
 /// Otherwise the mounted path would not be the sandbox's own cgroup, which makes a JVM fail.
 pub(super) fn mount_only_hierarchies() -> Vec<(&'static str, PathBuf)> {
-    let text = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    // Harmless: Without these mounts, a JVM only sizes itself by the host's resources.
+    let Ok(text) = fs::read_to_string("/proc/self/mountinfo") else {
+        return Vec::new();
+    };
     let own = std::process::id().to_string();
     let mut found = CgroupMounts::parse(&text).other_jvm_hierarchies();
-    found.retain(|(_, root)| read_words(&root.join("cgroup.procs")).contains(&own));
+    found.retain(|(_, root)| {
+        read_words(&root.join("cgroup.procs")).is_ok_and(|pids| pids.contains(&own))
+    });
     found
 }
 
@@ -202,21 +209,26 @@ fn unwritable(root: &Path, error: &io::Error) -> String {
     )
 }
 
-fn read_words(path: &Path) -> Vec<String> {
-    fs::read_to_string(path)
-        .unwrap_or_default()
-        .split_whitespace()
-        .map(str::to_owned)
-        .collect()
+/// Returns the words of a file. The file of a group that was removed has none.
+fn read_words(path: &Path) -> io::Result<Vec<String>> {
+    match fs::read_to_string(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        text => Ok(text?.split_whitespace().map(str::to_owned).collect()),
+    }
+}
+
+fn read_statistics(path: &Path) -> Option<String> {
+    // Harmless: Kernels differ in these files, so every caller handles an unknown value.
+    fs::read_to_string(path).ok()
 }
 
 fn read_number(path: &Path) -> Option<u64> {
-    fs::read_to_string(path).ok()?.trim().parse().ok()
+    read_statistics(path)?.trim().parse().ok()
 }
 
 /// Returns the number after `key` in a file of `key number` lines.
 fn read_field(path: &Path, key: &str) -> Option<u64> {
-    field(&fs::read_to_string(path).ok()?, key)
+    field(&read_statistics(path)?, key)
 }
 
 fn field(text: &str, key: &str) -> Option<u64> {
@@ -293,7 +305,7 @@ fn peak_without_cache(peak: u64, stat: &str, names: StatNames) -> u64 {
 
 /// Returns the number in a group's file `usage`, minus the `reclaimable` fields of its `memory.stat`.
 fn read_unreclaimable(directory: &Path, usage: &str, reclaimable: &[&str]) -> Option<u64> {
-    let stat = fs::read_to_string(directory.join("memory.stat")).ok()?;
+    let stat = read_statistics(&directory.join("memory.stat"))?;
     let reclaimable: Option<u64> = reclaimable.iter().map(|name| field(&stat, name)).sum();
     Some(read_number(&directory.join(usage))?.saturating_sub(reclaimable?))
 }
@@ -326,40 +338,48 @@ fn remove_directory(path: &Path) -> io::Result<()> {
 
 /// Kills the processes in a cgroup's process list that are visible in this pid namespace. Returns
 /// whether there were any.
-fn kill_listed(list: &Path) -> bool {
-    let pids = read_words(list);
-    let pids = pids.iter().filter_map(|word| word.parse().ok());
+fn kill_listed(list: &Path) -> io::Result<bool> {
     let mut found = false;
-    // Skip pid 0, which the list shows for a process outside our pid namespace. Passing it to
-    // `kill` would kill our own process group.
-    for pid in pids.filter(|pid: &i32| *pid > 0) {
-        found = true;
-        let _ = nix::sys::signal::kill(
-            nix::unistd::Pid::from_raw(pid),
-            nix::sys::signal::Signal::SIGKILL,
-        );
+    for word in read_words(list)? {
+        let pid: i32 = word.parse().map_err(io::Error::other)?;
+        // Skip pid 0, which the list shows for a process outside our pid namespace. Passing it to
+        // `kill` would kill our own process group.
+        if pid > 0 {
+            found = true;
+            // Harmless: The process may have exited. The callers notice one that remains.
+            let _ = nix::sys::signal::kill(
+                nix::unistd::Pid::from_raw(pid),
+                nix::sys::signal::Signal::SIGKILL,
+            );
+        }
     }
-    found
+    Ok(found)
 }
 
-/// Kills all remaining processes of a cgroup, whatever their state. Returns whether the cgroup is
-/// empty afterwards. Blocks for half a second at most.
-pub(in crate::sandbox) fn clear(group: &dyn Cgroup) -> bool {
+/// Kills all remaining processes of a cgroup, whatever their state. Blocks for half a second at
+/// most.
+///
+/// # Errors
+/// The cgroup is not known to be empty afterwards.
+pub(in crate::sandbox) fn clear(group: &dyn Cgroup) -> io::Result<()> {
     let list = group.processes();
+    let mut failure = None;
     for _ in 0..SWEEP_ATTEMPTS {
-        if !kill_listed(&list) {
-            return true;
-        }
-        let _ = group.set_frozen(false);
+        failure = match kill_listed(&list) {
+            Ok(false) => return Ok(()),
+            Ok(true) => group.set_frozen(false).err(),
+            Err(error) => Some(error),
+        };
         std::thread::park_timeout(SWEEP_PAUSE);
     }
-    false
+    Err(failure.unwrap_or_else(|| io::ErrorKind::TimedOut.into()))
 }
 
 /// Kills the processes that an earlier incarnation left in a group. Removes the group if they exit
 /// immediately.
 fn sweep_group(path: &Path, processes: &str) {
-    kill_listed(&path.join(processes));
+    // Harmless: Processes that remain prevent the removal, whose failure is logged below.
+    let _ = kill_listed(&path.join(processes));
     let mut attempt = 0;
     while let Err(error) = remove_directory(path) {
         attempt += 1;
@@ -403,6 +423,15 @@ mod tests {
         // directory stays, because it is not empty.
         sweep_group(group.path(), "cgroup.procs");
         assert!(group.path().exists());
+    }
+
+    #[test]
+    fn an_unreadable_process_list_is_not_empty() {
+        let group = tempfile::tempdir().unwrap();
+        let list = group.path().join("cgroup.procs");
+        assert!(!kill_listed(&list).unwrap(), "the group was removed");
+        fs::create_dir(&list).unwrap();
+        assert!(kill_listed(&list).is_err());
     }
 
     #[test]

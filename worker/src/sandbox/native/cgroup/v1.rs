@@ -9,8 +9,8 @@ use super::v2::{CgroupV2, HierarchyV2};
 use super::{
     CPU_PERIOD_US, Cgroup, CgroupHierarchy, CpuQuota, CpuUsage, INIT_SHARE_MILLIS, JoinDescriptors,
     Limits, SHOWN, SHOWN_AT, StatNames, cgroup_path, cpu_quota_us, cpu_shares, create_directory,
-    groups_in, hierarchy_root, peak_without_cache, read_field, read_number, read_unreclaimable,
-    remove_directory, sweep_group, unwritable, write,
+    groups_in, hierarchy_root, peak_without_cache, read_field, read_number, read_statistics,
+    read_unreclaimable, remove_directory, sweep_group, unwritable, write,
 };
 
 /// The worker's directories in the cgroup v1 hierarchies.
@@ -44,13 +44,21 @@ impl HierarchyV1 {
             fs::create_dir_all(&base).map_err(|error| unwritable(root, &error))?;
             Ok::<_, String>(base)
         };
+        // Harmless: If the host's mount is unusable, a private mount is tried next.
         let mounted = unified.and_then(|root| HierarchyV2::without_limits(root, below).ok());
+        let mount = || {
+            HierarchyV2::mount(below)
+                .inspect_err(
+                    |error| tracing::info!(%error, "cannot mount cgroup v2 for the freezer"),
+                )
+                .ok()
+        };
         Ok(Self {
             memory: base("memory")?,
             cpu: base("cpu")?,
             accounting: mounts.get("cpuacct").cloned(),
             pids: base("pids")?,
-            unified: mounted.or_else(|| HierarchyV2::mount(below).ok()),
+            unified: mounted.or_else(mount),
         })
     }
 
@@ -75,6 +83,7 @@ impl CgroupHierarchy for HierarchyV1 {
             .try_for_each(|one| create_directory(one));
         // A group inherits the setting of `limit_memory`, but must be killed at its own limit.
         if let Err(error) = created.and_then(|()| write(&group.memory, "memory.oom_control", "0")) {
+            // Harmless: The first error is returned, and the next start removes an empty group.
             let _ = group.remove();
             return Err(error);
         }
@@ -125,6 +134,7 @@ impl CgroupHierarchy for HierarchyV1 {
 
     fn retire(&self) {
         for base in self.bases() {
+            // Harmless: The worker's next start sweeps and reuses a directory that remains.
             let _ = remove_directory(base);
         }
         if let Some(unified) = &self.unified {
@@ -254,7 +264,7 @@ impl Cgroup for CgroupV1 {
         if self.was_out_of_memory() {
             return Some(peak);
         }
-        let stat = fs::read_to_string(self.memory.join("memory.stat")).unwrap_or_default();
+        let stat = read_statistics(&self.memory.join("memory.stat")).unwrap_or_default();
         Some(peak_without_cache(peak, &stat, STAT_NAMES))
     }
 

@@ -13,8 +13,8 @@ use nix::sched::{CloneFlags, unshare};
 use super::{
     CPU_PERIOD_US, Cgroup, CgroupHierarchy, CpuQuota, CpuUsage, INIT_SHARE_MILLIS, JoinDescriptors,
     Limits, SHOWN_AT, StatNames, cgroup_path, cpu_quota_us, cpu_shares, create_directory, field,
-    groups_in, hierarchy_root, peak_without_cache, read_field, read_number, read_unreclaimable,
-    read_words, remove_directory, sweep_group, write,
+    groups_in, hierarchy_root, peak_without_cache, read_field, read_number, read_statistics,
+    read_unreclaimable, read_words, remove_directory, sweep_group, write,
 };
 use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOEXEC, ATTR_NOSUID, new_file_system};
 
@@ -117,10 +117,8 @@ fn enable_root_controllers(root: &Path) -> io::Result<()> {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
         }
-        for pid in read_words(&root.join("cgroup.procs")) {
-            // Moving fails for a process that has exited or belongs to another pid namespace. The
-            // error is ignored, because the next attempt to enable the controllers shows whether
-            // any process is left.
+        for pid in read_words(&root.join("cgroup.procs"))? {
+            // Harmless: The process may have exited. The next `hand_down` fails if any is left.
             let _ = write(&own, "cgroup.procs", &pid);
         }
         handed = hand_down();
@@ -136,8 +134,7 @@ impl CgroupHierarchy for HierarchyV2 {
     fn sweep(&self) -> io::Result<usize> {
         let left = groups_in(&self.base)?;
         for path in &left {
-            // `cgroup.kill` exists since Linux 5.14. On older kernels the kill by process id below
-            // does the work.
+            // Harmless: `cgroup.kill` exists since Linux 5.14. The sweep also kills by process id.
             let _ = write(path, "cgroup.kill", "1");
             sweep_group(path, "cgroup.procs");
         }
@@ -155,8 +152,8 @@ impl CgroupHierarchy for HierarchyV2 {
     fn cpu_quota(&self) -> Option<CpuQuota> {
         let root = hierarchy_root(&self.base)?;
         // The file has the quota and its period. Without a limit the quota is `max`.
-        let words = read_words(&root.join("cpu.max"));
-        let number = |index: usize| words.get(index)?.parse::<u64>().ok();
+        let text = read_statistics(&root.join("cpu.max"))?;
+        let number = |index: usize| text.split_whitespace().nth(index)?.parse::<u64>().ok();
         Some(CpuQuota {
             millis: (number(0)? * 1_000).checked_div(number(1)?)?,
             used_us: read_field(&root.join("cpu.stat"), "usage_usec")?,
@@ -164,6 +161,7 @@ impl CgroupHierarchy for HierarchyV2 {
     }
 
     fn retire(&self) {
+        // Harmless: The worker's next start sweeps and reuses a directory that remains.
         let _ = remove_directory(&self.base);
     }
 }
@@ -268,9 +266,10 @@ impl Cgroup for CgroupV2 {
     fn starved_us(&self) -> i64 {
         // The relevant line of `cpu.pressure` has the format `full avg10=0.00 avg60=0.00
         // avg300=0.00 total=0`. A kernel booted with `psi=0` has no such file.
-        let text = fs::read_to_string(self.path.join("cpu.pressure")).unwrap_or_default();
+        let text = read_statistics(&self.path.join("cpu.pressure")).unwrap_or_default();
         let full = text.lines().find(|line| line.starts_with("full "));
         let total = full.and_then(|line| line.rsplit_once("total="));
+        // Harmless: Without this statistic, the sandbox counts as not starved.
         let waited_us: i64 = total.map_or(0, |(_, total)| total.parse().unwrap_or(0));
         // Subtract the time in which the cgroup's own quota throttled it, because the CPU pressure
         // includes that time.
@@ -279,7 +278,7 @@ impl Cgroup for CgroupV2 {
     }
 
     fn cpu_usage(&self) -> Option<CpuUsage> {
-        let stat = fs::read_to_string(self.path.join("cpu.stat")).ok()?;
+        let stat = read_statistics(&self.path.join("cpu.stat"))?;
         Some(CpuUsage {
             used_us: field(&stat, "usage_usec ")?,
             throttled_us: field(&stat, "throttled_usec ").unwrap_or(0),
@@ -293,7 +292,7 @@ impl Cgroup for CgroupV2 {
         if self.was_out_of_memory() {
             return Some(peak);
         }
-        let stat = fs::read_to_string(self.path.join("memory.stat")).unwrap_or_default();
+        let stat = read_statistics(&self.path.join("memory.stat")).unwrap_or_default();
         Some(peak_without_cache(peak, &stat, STAT_NAMES))
     }
 

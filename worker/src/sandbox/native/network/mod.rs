@@ -91,8 +91,7 @@ impl Egress {
             if router.is_none() {
                 match router::create_router(&policy) {
                     Ok((created, watched)) => {
-                        // A send error is ignored, because it only means that the start was
-                        // abandoned.
+                        // Harmless: An error means that the start was abandoned.
                         let _ = sender.send(Ok(watched));
                         router = Some(created);
                     }

@@ -122,8 +122,11 @@ impl RouterResources {
             let settings = std::path::Path::new("/proc/sys/net");
             fs::write(settings.join("ipv4/conf/eth0/proxy_arp"), "1")?;
             fs::write(settings.join("ipv4/neigh/eth0/proxy_delay"), "0")?;
-            // A kernel without IPv6 has no such file.
-            let _ = fs::write(settings.join("ipv6/conf/eth0/disable_ipv6"), "1");
+            match fs::write(settings.join("ipv6/conf/eth0/disable_ipv6"), "1") {
+                // A kernel without IPv6 has no such file.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                written => written?,
+            }
             let router = connect(&host.runtime)?;
             let routed = route(&router, primary, subnet.range.prefix(), link);
             host.runtime
@@ -159,8 +162,7 @@ impl RouterResources {
     fn announce(&self, address: Ipv4Addr) {
         if let Some((socket, mac)) = &self.announcer {
             let frame = announcement(*mac, address);
-            // The send fails while the operator's network device is down. That is harmless, because
-            // hosts later resolve the address with an ARP request.
+            // Harmless: The send fails while the device is down. Hosts then use an ARP request.
             let _ = socket::send(socket.as_raw_fd(), &frame, MsgFlags::empty());
         }
     }
@@ -177,8 +179,7 @@ struct WaitingLink {
 impl PrivateLink for WaitingLink {
     fn assign(self: Box<Self>, address: Ipv4Addr) -> BoxFuture<'static, io::Result<()>> {
         let (provided, assigned) = (self.address, self.assigned);
-        // A send error means that the link's thread has exited. The wait for its result below then
-        // fails.
+        // Harmless: If the link's thread has exited, the wait for its result below fails.
         let _ = provided.send(address);
         Box::pin(async { assigned.await.map_err(io::Error::other)? })
     }
@@ -259,6 +260,7 @@ impl PrivateInterface for PrivateRouter {
         .await
     }
 
+    // Harmless: These channels fail only when the sandbox's start was abandoned.
     async fn link(&self, namespace: &File) -> io::Result<Box<dyn PrivateLink>> {
         let (kernel, sandbox) = (Arc::clone(&self.kernel), namespace.try_clone()?);
         let ends = LinkEnds {

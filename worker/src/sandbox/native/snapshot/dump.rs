@@ -108,7 +108,7 @@ pub(super) async fn run(
 }
 
 fn check_size(directory: &Path, bytes_max: u64) -> io::Result<()> {
-    // CRIU renames and removes files while it runs.
+    // Harmless: CRIU renames and removes files while it runs, and the check is repeated.
     let files = fs::read_dir(directory)?.filter_map(|entry| entry.ok()?.metadata().ok());
     if files.map(|file| file.len()).fold(0, u64::saturating_add) > bytes_max {
         let message = format!("the snapshot is larger than {} MiB", bytes_max >> 20);
@@ -197,6 +197,7 @@ impl Dump<'_> {
         let status = loop {
             match tokio::time::timeout(POLL_INTERVAL, child.wait()).await {
                 Ok(status) => break status?,
+                // Harmless: The timeout only means that the program is still running.
                 Err(_) => check_size(&self.directory, self.bytes_max)?,
             }
         };

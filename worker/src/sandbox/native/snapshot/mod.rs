@@ -97,7 +97,7 @@ struct Connection {
 /// only printable ASCII is kept.
 fn reason(log: impl io::Read) -> String {
     let mut bytes = Vec::new();
-    // The part that could be read is the best reason available.
+    // Harmless: The part that could be read is the best reason available.
     let _ = io::Read::read_to_end(&mut log.take(LOG_BYTES), &mut bytes);
     let log = String::from_utf8_lossy(&bytes);
     let is_relevant = |line: &&str| !HARMLESS.iter().any(|text| line.contains(text));

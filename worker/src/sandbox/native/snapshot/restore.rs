@@ -64,6 +64,7 @@ pub(crate) struct RestorePlan {
 /// Runs this init once the sandbox is built. `socket` leads to the spawner.
 pub(crate) fn run(plan: &InitPlan, restore: RestorePlan, socket: OwnedFd) -> ! {
     let kept = process::keep_only([socket, restore.tools, restore.snapshot]);
+    // Harmless: The socket for a report is lost. The spawner reports the early exit.
     let Ok([socket, tools, snapshot]) = kept else {
         process::exit_now(1)
     };
@@ -239,7 +240,7 @@ impl Tool {
         let cloned = process::clone_process(0, None).step(|| format!("start {program}"))?;
         let CloneSide::Parent(pid, pidfd) = cloned else {
             let Err(error) = Self::execute(program, prepare, &log);
-            // The exit status reports the failure even without its reason.
+            // Harmless: The exit status reports the failure even without its reason.
             let _ = writeln!(&log, "{error}");
             process::exit_now(127)
         };
