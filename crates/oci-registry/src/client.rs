@@ -221,6 +221,7 @@ impl Registry {
         rejection: &Response,
     ) -> Result<HeaderValue, RegistryError> {
         let headers = rejection.headers().get_all(WWW_AUTHENTICATE);
+        // Harmless: A challenge that is not ASCII is unusable. Without another, the pull is denied.
         let challenge = headers
             .iter()
             .filter_map(|header| header.to_str().ok())
@@ -370,6 +371,7 @@ fn is_retryable(status: StatusCode) -> bool {
     is_later || status.is_server_error()
 }
 
+// Harmless: The stamp only detects changes. Reading the file reports its error.
 fn stamp(file: &Path) -> FileStamp {
     let metadata = std::fs::metadata(file).ok()?;
     Some((metadata.len(), metadata.modified().ok()?))

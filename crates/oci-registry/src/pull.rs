@@ -295,12 +295,10 @@ async fn within<T>(
     work: impl Future<Output = Result<T, RegistryError>>,
 ) -> Result<T, RegistryError> {
     let done = tokio::time::timeout(deadline, work).await;
-    done.unwrap_or_else(|_| {
-        Err(RegistryError::Unreachable {
-            host: host.to_owned(),
-            reason: format!("it took longer than {} s", deadline.as_secs()),
-        })
-    })
+    done.map_err(|_| RegistryError::Unreachable {
+        host: host.to_owned(),
+        reason: format!("it took longer than {} s", deadline.as_secs()),
+    })?
 }
 
 /// A file that is being written. It is hashed at the same time.

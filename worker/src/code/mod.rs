@@ -536,9 +536,8 @@ impl StagingArea {
 }
 
 impl Drop for StagingArea {
+    // Harmless: The files may be renamed or not yet created. The next start removes leftovers.
     fn drop(&mut self) {
-        // Errors are ignored, because the archive or the tree may not have been created yet or may
-        // have been renamed.
         let _ = fs::remove_file(&self.archive);
         let _ = fs::remove_dir_all(&self.tree);
     }

@@ -130,9 +130,7 @@ pub(crate) fn unpack<R: Read + Seek>(
         .map_err(unpacker.disk(Path::new("")))?;
     for index in 0..archive.len() {
         let mut entry = archive.by_index(index).map_err(archive_error)?;
-        let name = entry
-            .name()
-            .map_or_else(|_| format!("number {index}"), |name| name.into_owned());
+        let name = entry.name().map_err(archive_error)?.into_owned();
         let path = clean_path(&name)?;
         if entry.is_dir() {
             unpacker.directory(&path)?;
@@ -144,7 +142,7 @@ pub(crate) fn unpack<R: Read + Seek>(
             // Preserve the modification time, because Python discards compiled byte code when its
             // source's time has changed.
             if let Some(modified) = entry.extra_data_fields().find_map(modified) {
-                // A timestamp that the file system cannot store is no reason to reject the package.
+                // Harmless: A timestamp that cannot be stored is no reason to reject a package.
                 let _ = file.set_modified(modified);
             }
         }

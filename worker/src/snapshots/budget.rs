@@ -39,6 +39,7 @@ impl MemoryBudget {
             let after = reserved.checked_add(mib)?;
             (after <= self.total_mib).then_some(after)
         };
+        // Harmless: The error only means that the budget is full, as `None` does.
         self.reserved_mib
             .fetch_update(Ordering::AcqRel, Ordering::Acquire, taken)
             .ok()?;

@@ -70,8 +70,7 @@ impl PlainDir {
 
 impl Drop for PlainDir {
     fn drop(&mut self) {
-        // A failure is ignored, because the next start of the worker removes any leftover files.
-        let _ = fs::remove_dir_all(&self.path);
+        log_removal(&self.path, fs::remove_dir_all(&self.path));
     }
 }
 
@@ -141,7 +140,17 @@ impl EncryptedFile {
 
 impl Drop for EncryptedFile {
     fn drop(&mut self) {
-        let _ = fs::remove_file(&self.path);
+        log_removal(&self.path, fs::remove_file(&self.path));
+    }
+}
+
+/// Logs a failure to remove files that exist. They take space until the worker's next start.
+pub(super) fn log_removal(path: &Path, result: io::Result<()>) {
+    if let Err(error) = result
+        && error.kind() != io::ErrorKind::NotFound
+        && path.exists()
+    {
+        tracing::warn!(?path, %error, "cannot remove the files of a snapshot");
     }
 }
 
@@ -159,6 +168,7 @@ fn next_nonce(count: &mut u64) -> Nonce {
 
 /// Returns the free bytes of a file system, if it is a tmpfs.
 pub(super) fn free_memory(dir: &Path) -> Option<u64> {
+    // Harmless: A directory that cannot be inspected is not chosen for snapshots.
     let found = nix::sys::statfs::statfs(dir).ok()?;
     let block_bytes = u64::try_from(found.block_size()).ok()?;
     let is_tmpfs = found.filesystem_type() == nix::sys::statfs::TMPFS_MAGIC;

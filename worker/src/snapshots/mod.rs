@@ -153,9 +153,10 @@ impl SnapshotStore {
             "hearth-snapshots-{}-{}",
             options.cluster_id, options.node_id
         );
-        let _ = fs::remove_dir_all(&disk_dir);
+        files::log_removal(&disk_dir, fs::remove_dir_all(&disk_dir));
         for parent in MEMORY_DIRS {
-            let _ = fs::remove_dir_all(Path::new(parent).join(&memory_name));
+            let dir = Path::new(parent).join(&memory_name);
+            files::log_removal(&dir, fs::remove_dir_all(&dir));
         }
         let options = &options.snapshots;
         let memory_mib = options.memory_mib.unwrap_or(offered_mib / 10);

@@ -445,8 +445,8 @@ impl Unpacker<'_> {
         }
         let full = self.root.join(path);
         match fs::remove_file(&full) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.disk(path)(error)),
-            Ok(()) | Err(_) => Ok(full),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(full),
+            removed => removed.map(|()| full).map_err(self.disk(path)),
         }
     }
 
@@ -482,7 +482,7 @@ impl Unpacker<'_> {
         // source's time has changed.
         if let Some(modified) = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(modified_s))
         {
-            // A timestamp that the file system cannot store is no reason to reject the image.
+            // Harmless: A timestamp that the file system cannot store is no reason to reject an image.
             let _ = file.set_times(FileTimes::new().set_modified(modified));
         }
         Ok(())

@@ -2,31 +2,61 @@
 //! Absolute links resolve to the tree's root, never to the host's.
 
 use std::fs::File;
+use std::io;
 use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 
+use hearth_node::telemetry::admit_log_line;
+use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::sys::stat::{FileStat, fstat};
 
-fn open(root: &Path, path: &str) -> Option<OwnedFd> {
-    let root = File::open(root).ok()?;
-    let how = OpenHow::new()
-        .flags(OFlag::O_PATH | OFlag::O_CLOEXEC)
-        .resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS);
-    openat2(root.as_fd(), path, how).ok()
+/// The maximum number of attempts of a lookup. The kernel returns `EAGAIN` for a path with `..` if
+/// anything on the host is mounted or renamed meanwhile.
+const ATTEMPTS_MAX: usize = 16;
+
+fn open(root: &Path, path: &str) -> io::Result<OwnedFd> {
+    let root = File::open(root)?;
+    for _ in 0..ATTEMPTS_MAX {
+        let how = OpenHow::new()
+            .flags(OFlag::O_PATH | OFlag::O_CLOEXEC)
+            .resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS);
+        match openat2(root.as_fd(), path, how) {
+            Err(Errno::EAGAIN) => {}
+            opened => return Ok(opened?),
+        }
+    }
+    Err(Errno::EAGAIN.into())
+}
+
+/// Logs the error of a lookup, unless it only means that the path leads to no file.
+fn log_failure(error: &io::Error) {
+    let is_absent = matches!(
+        error.raw_os_error(),
+        Some(libc::ENOENT | libc::ENOTDIR | libc::ELOOP | libc::ENAMETOOLONG | libc::EINVAL)
+    );
+    if !is_absent && let Some(suppressed) = admit_log_line("image lookup") {
+        tracing::warn!(%error, suppressed, "cannot look up a file in a sandbox's root");
+    }
 }
 
 fn stat(root: &Path, path: &str) -> Option<FileStat> {
-    fstat(open(root, path)?).ok()
+    let stat = open(root, path).and_then(|file| fstat(&file).map_err(io::Error::from));
+    stat.inspect_err(log_failure).ok()
 }
 
 /// Returns the absolute path in the tree, without symbolic links, of the regular file at `path`.
 pub(crate) fn find_file(root: &Path, path: &str) -> Option<PathBuf> {
-    let file = open(root, path)?;
-    let is_regular = fstat(&file).ok()?.st_mode & libc::S_IFMT == libc::S_IFREG;
-    let on_host = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()?;
-    let relative = on_host.strip_prefix(root.canonicalize().ok()?).ok()?;
-    is_regular.then(|| Path::new("/").join(relative))
+    let find = || -> io::Result<Option<PathBuf>> {
+        let file = open(root, path)?;
+        let is_regular = fstat(&file)?.st_mode & libc::S_IFMT == libc::S_IFREG;
+        let on_host = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
+        let relative = on_host
+            .strip_prefix(root.canonicalize()?)
+            .map_err(io::Error::other)?;
+        Ok(is_regular.then(|| Path::new("/").join(relative)))
+    };
+    find().inspect_err(log_failure).ok()?
 }
 
 /// Whether an absolute path is a directory in the tree.

@@ -344,6 +344,7 @@ pub(super) fn key_from_dir_name(name: &str) -> Option<Digest> {
 
 /// Opens an image that an earlier process left in the cache, if it is complete. `find` returns
 /// layers by their keys.
+// Harmless: The caller removes an image that cannot be read, and its next use pulls it again.
 pub(super) fn reopen(
     path: PathBuf,
     find: impl Fn(Digest) -> Option<Arc<CodeDir>>,
