@@ -9,7 +9,7 @@ use std::time::Duration;
 use hearth_core::ids::MonotonicMs;
 use hearth_node::blocking;
 use hearth_node::clock::SharedClock;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -33,12 +33,6 @@ pub(crate) struct RuntimePacks {
     reading: Mutex<()>,
 }
 
-/// Locks a mutex. The data behind these locks is always consistent, so a panic elsewhere cannot
-/// have corrupted it.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 impl RuntimePacks {
     /// Creates the list of packs and scans the directory right away, because the worker sends the
     /// list to the leader as soon as it starts. Blocks.
@@ -56,12 +50,12 @@ impl RuntimePacks {
 
     /// Returns the names of the packs that existed at the last scan of the directory.
     pub(crate) fn installed(&self) -> Vec<String> {
-        lock(&self.seen).keys().cloned().collect()
+        self.seen.lock().keys().cloned().collect()
     }
 
     /// Returns the readable packs that the last scan of the directory found.
     pub(crate) fn readable(&self) -> BTreeMap<String, Arc<Pack>> {
-        let seen = lock(&self.seen).clone();
+        let seen = self.seen.lock().clone();
         let readable = seen.into_iter();
         readable
             .filter_map(|(name, pack)| Some((name, pack?)))
@@ -100,7 +94,7 @@ impl RuntimePacks {
         if let Some(pack) = self.known(name, stamp(&dir)) {
             return Ok(pack);
         }
-        let _reading = lock(&self.reading);
+        let _reading = self.reading.lock();
         let stamp = stamp(&dir);
         // Another task may have read the pack meanwhile.
         if let Some(pack) = self.known(name, stamp) {
@@ -116,7 +110,7 @@ impl RuntimePacks {
             stamp,
             replaced_at: OnceLock::new(),
         });
-        let old = lock(&self.packs).insert(name.to_owned(), Arc::clone(&pack));
+        let old = self.packs.lock().insert(name.to_owned(), Arc::clone(&pack));
         if let Some(old) = old {
             info!(runtime = name, "a runtime pack was replaced");
             // Harmless: `replaced_at` is not set yet, because a pack leaves the cache only once.
@@ -128,7 +122,7 @@ impl RuntimePacks {
     /// Returns a pack that was read before, if its file is still the same. During a replacement
     /// there may be no file.
     fn known(&self, name: &str, stamp: Option<FileStamp>) -> Option<Arc<Pack>> {
-        let packs = lock(&self.packs);
+        let packs = self.packs.lock();
         let pack = packs.get(name)?;
         let is_same = stamp.is_none_or(|stamp| stamp == pack.stamp);
         is_same.then(|| Arc::clone(pack))
@@ -149,7 +143,7 @@ impl RuntimePacks {
             (name, pack.ok())
         };
         let seen = installed(&self.dir).into_iter().map(check).collect();
-        *lock(&self.seen) = seen;
+        *self.seen.lock() = seen;
     }
 }
 

@@ -152,10 +152,6 @@ impl fmt::Debug for FakeDriver {
     }
 }
 
-fn lock(running: &Mutex<RunningSandboxes>) -> parking_lot::MutexGuard<'_, RunningSandboxes> {
-    running.lock()
-}
-
 impl FakeDriver {
     /// Returns a driver that calls `script` once for each sandbox. The script can read the
     /// specification to simulate different functions.
@@ -180,7 +176,7 @@ impl FakeDriver {
     /// Returns the number of running sandboxes.
     #[must_use]
     pub fn running(&self) -> usize {
-        lock(&self.running).sandboxes.len()
+        self.running.lock().sandboxes.len()
     }
 }
 
@@ -190,7 +186,7 @@ impl Driver for FakeDriver {
         let (kill, mut killed) = watch::channel(false);
         let memory = Arc::<FakeMemory>::default();
         let key = {
-            let mut running = lock(&self.running);
+            let mut running = self.running.lock();
             if running.closed {
                 return Err(DriverError::Closed);
             }
@@ -239,7 +235,7 @@ impl Driver for FakeDriver {
                 _ = killed.wait_for(|killed| *killed) => ExitStatus::Signaled(9),
                 status = script => status,
             };
-            lock(&running).sandboxes.remove(&key);
+            running.lock().sandboxes.remove(&key);
             ended.send_replace(Some(ExitReport {
                 status,
                 memory_peak_bytes: None,
@@ -263,7 +259,7 @@ impl Driver for FakeDriver {
     }
 
     fn memory_usage(&self) -> Option<MemoryUsage> {
-        let running = lock(&self.running);
+        let running = self.running.lock();
         let all = running.sandboxes.values();
         Some(MemoryUsage {
             used_mib: all
@@ -282,7 +278,7 @@ impl Driver for FakeDriver {
     }
 
     async fn shutdown(&self) {
-        let mut running = lock(&self.running);
+        let mut running = self.running.lock();
         running.closed = true;
         for (kill, _) in running.sandboxes.values() {
             kill.send_replace(true);

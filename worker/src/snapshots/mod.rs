@@ -22,7 +22,7 @@ pub(crate) use files::PlainDir;
 use hearth_core::Backoff;
 use hearth_core::ids::VersionKey;
 use hearth_node::NodeEnv;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use slots::TemplateSlots;
 
 use self::budget::{MemoryBudget, MemoryReservation};
@@ -135,10 +135,6 @@ pub(crate) struct SnapshotStore {
     node_env: NodeEnv,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 /// Returns the pause after a version's build. It grows, because a build runs the function's code,
 /// and snapshots that keep failing or evicting each other must not double each cold start.
 fn pause_ms(earlier_builds: u32) -> u64 {
@@ -198,7 +194,7 @@ impl SnapshotStore {
         key: &VersionKey,
         fingerprint: &Fingerprint,
     ) -> Option<Arc<Snapshot>> {
-        let snapshot = lock(&self.entries).get(key)?.snapshot.clone()?;
+        let snapshot = self.entries.lock().get(key)?.snapshot.clone()?;
         if snapshot.fingerprint != *fingerprint {
             snapshot.discard();
         }
@@ -210,7 +206,7 @@ impl SnapshotStore {
     /// Returns the result of the last build. If a new build is due, it returns `None`, and the
     /// caller must build and call [`Self::finish_build`].
     pub(crate) fn result_or_claim(&self, key: &VersionKey) -> Option<Result<(), BuildError>> {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let entry = entries.entry(key.clone()).or_default();
         if entry.snapshot.as_deref().is_some_and(Snapshot::is_usable) {
             return Some(Ok(()));
@@ -223,7 +219,7 @@ impl SnapshotStore {
     }
 
     pub(crate) fn finish_build(&self, key: &VersionKey, error: Option<BuildError>) {
-        if let Some(entry) = lock(&self.entries).get_mut(key) {
+        if let Some(entry) = self.entries.lock().get_mut(key) {
             entry.next_build_ms = self.node_env.clock.monotonic_ms() + pause_ms(entry.builds);
             entry.builds += u32::from(error != Some(BuildError::Busy));
             entry.error = error;
@@ -232,7 +228,7 @@ impl SnapshotStore {
 
     /// Creates an empty directory in memory. Blocks.
     pub(crate) fn create_dir(&self, key: &VersionKey) -> io::Result<PlainDir> {
-        let mut known = lock(&self.memory_dir);
+        let mut known = self.memory_dir.lock();
         let parent = match &mut *known {
             Some(dir) => dir,
             None => {
@@ -290,7 +286,9 @@ impl SnapshotStore {
             file,
             plain: Mutex::new(Some(Arc::new(plain))),
         });
-        let replaced = lock(&self.entries)
+        let replaced = self
+            .entries
+            .lock()
             .entry(key.clone())
             .or_default()
             .snapshot
@@ -306,7 +304,7 @@ impl SnapshotStore {
         key: &VersionKey,
         snapshot: &Snapshot,
     ) -> io::Result<Arc<PlainDir>> {
-        let mut cached = lock(&snapshot.plain);
+        let mut cached = snapshot.plain.lock();
         if let Some(plain) = &*cached {
             return Ok(Arc::clone(plain));
         }
@@ -321,7 +319,7 @@ impl SnapshotStore {
 
     /// Returns the one reservation that all copies from this directory hold until they exit.
     pub(crate) fn reserve_mapped(&self, plain: &PlainDir) -> io::Result<Arc<MemoryReservation>> {
-        let mut mapped = lock(&plain.mapped);
+        let mut mapped = plain.mapped.lock();
         if let Some(reservation) = mapped.upgrade() {
             return Ok(reservation);
         }
@@ -355,7 +353,9 @@ impl SnapshotStore {
         is_held: impl Fn(&Snapshot) -> bool,
         evict: impl Fn(&Snapshot),
     ) -> io::Result<MemoryReservation> {
-        let mut all: Vec<_> = lock(&self.entries)
+        let mut all: Vec<_> = self
+            .entries
+            .lock()
             .iter()
             .filter_map(|(key, entry)| Some((key.account.clone(), entry.snapshot.clone()?)))
             .collect();
@@ -390,7 +390,7 @@ impl SnapshotStore {
     /// blocks.
     pub(crate) fn take_unwanted(&self, exists: impl Fn(&VersionKey) -> bool) -> Vec<Arc<Snapshot>> {
         let mut unwanted = Vec::new();
-        lock(&self.entries).retain(|key, entry| {
+        self.entries.lock().retain(|key, entry| {
             let exists = exists(key);
             unwanted.extend(entry.snapshot.take_if(|one| !exists || !one.is_usable()));
             exists
@@ -400,7 +400,7 @@ impl SnapshotStore {
 
     /// Removes all snapshots, when the worker stops. Blocks.
     pub(crate) fn clear(&self) {
-        lock(&self.memory_dir).take();
+        self.memory_dir.lock().take();
         drop(self.take_unwanted(|_| false));
     }
 

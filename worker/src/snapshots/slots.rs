@@ -4,8 +4,6 @@
 use hearth_core::ids::AccountId;
 use parking_lot::Mutex;
 
-use super::lock;
-
 const TEMPLATES_MAX: usize = 4;
 const PER_ACCOUNT_MAX: usize = 2;
 
@@ -18,7 +16,7 @@ pub(crate) struct TemplateSlots {
 impl TemplateSlots {
     /// Returns a slot, unless the worker or the account has its maximum of templates.
     pub(crate) fn try_acquire<'a>(&'a self, account: &'a AccountId) -> Option<TemplateSlot<'a>> {
-        let mut accounts = lock(&self.accounts);
+        let mut accounts = self.accounts.lock();
         let own = accounts.iter().filter(|one| *one == account).count();
         (accounts.len() < TEMPLATES_MAX && own < PER_ACCOUNT_MAX).then(|| {
             accounts.push(account.clone());
@@ -33,7 +31,7 @@ pub(crate) struct TemplateSlot<'a>(&'a TemplateSlots, &'a AccountId);
 
 impl Drop for TemplateSlot<'_> {
     fn drop(&mut self) {
-        let mut accounts = lock(&self.0.accounts);
+        let mut accounts = self.0.accounts.lock();
         if let Some(index) = accounts.iter().position(|one| one == self.1) {
             accounts.swap_remove(index);
         }

@@ -19,7 +19,7 @@ use std::time::Duration;
 use hearth_node::disk::DiskBudget;
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::scratch::ScratchImage;
 use crate::rules::scratch_ceiling::{ImageState, Totals, limit_bytes};
@@ -32,10 +32,6 @@ const PAUSE_IDLE: Duration = Duration::from_secs(1);
 
 /// The value of [`Ceiling::frozen_at`] for a sandbox that is not frozen.
 const RUNNING: u64 = u64::MAX;
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
 
 /// The ceilings of a worker's images, and the thread that adjusts them.
 #[derive(Debug)]
@@ -94,7 +90,7 @@ impl Ceilings {
             state: Mutex::default(),
         });
         ceiling.on_running()?;
-        lock(&self.ledger.ceilings).push(Arc::downgrade(&ceiling));
+        self.ledger.ceilings.lock().push(Arc::downgrade(&ceiling));
         Ok(ceiling)
     }
 }
@@ -131,7 +127,7 @@ impl Ledger {
 
     fn run(&self, stopped: &Receiver<()>) {
         loop {
-            let mut known = lock(&self.ceilings);
+            let mut known = self.ceilings.lock();
             known.retain(|one| one.strong_count() > 0);
             let all: Vec<_> = known.iter().filter_map(Weak::upgrade).collect();
             drop(known);
@@ -165,7 +161,7 @@ impl Ledger {
         all.sort_by_cached_key(|one| one.frozen_at.load(Ordering::Relaxed));
         let mut is_limited = false;
         for ceiling in all {
-            let mut state = lock(&ceiling.state);
+            let mut state = ceiling.state.lock();
             let is_running = ceiling.is_running();
             if (is_running || (!state.is_minimal && self.totals().is_tight()))
                 && let Err(error) = ceiling.adjust(&mut state)
@@ -210,7 +206,7 @@ impl Ceiling {
     /// Gives room to a sandbox that is about to run. It makes no system call for a sandbox that has
     /// its whole image.
     pub(in crate::sandbox) fn on_running(&self) -> io::Result<()> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.is_minimal = false;
         if self.frozen_at.swap(RUNNING, Ordering::Relaxed) != RUNNING {
             self.ledger.running.fetch_add(1, Ordering::Relaxed);
@@ -235,7 +231,7 @@ impl Ceiling {
 
     /// Returns the size of the sandbox's files.
     pub(super) fn used_bytes(&self) -> io::Result<u64> {
-        self.used_with(&lock(&self.state))
+        self.used_with(&self.state.lock())
     }
 
     fn used_with(&self, state: &CeilingState) -> io::Result<u64> {
@@ -302,7 +298,7 @@ impl Ceiling {
 impl Drop for Ceiling {
     fn drop(&mut self) {
         self.on_frozen();
-        let granted_bytes = lock(&self.state).granted_bytes;
+        let granted_bytes = self.state.lock().granted_bytes;
         self.ledger
             .granted_bytes
             .fetch_sub(granted_bytes, Ordering::Relaxed);
