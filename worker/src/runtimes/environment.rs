@@ -125,12 +125,12 @@ const IMAGE_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbi
 /// variables". The user's variables replace the variables that AWS lets users set, and never the
 /// reserved ones.
 pub(crate) fn environment(
-    facts: &EnvironmentInputs<'_>,
+    inputs: &EnvironmentInputs<'_>,
     origin: SandboxOrigin<'_>,
 ) -> Vec<(String, String)> {
-    let config = &facts.version.config;
-    let name = facts.key.function.as_str();
-    let version = facts.key.version.to_string();
+    let config = &inputs.version.config;
+    let name = inputs.key.function.as_str();
+    let version = inputs.key.version.to_string();
     let mut env = origin.overridable_variables();
     let mut put = |name: &str, value: &str| drop(env.insert(name.to_owned(), value.to_owned()));
     for (name, value) in config.environment.iter().flatten() {
@@ -141,17 +141,17 @@ pub(crate) fn environment(
     if let Some(handler) = &config.handler {
         put("_HANDLER", handler);
     }
-    if let Some(token) = facts.credentials_token {
+    if let Some(token) = inputs.credentials_token {
         let url = format!("http://{RUNTIME_API_ADDRESS}{CREDENTIALS_PATH}");
         put("AWS_CONTAINER_CREDENTIALS_FULL_URI", &url);
         put("AWS_CONTAINER_AUTHORIZATION_TOKEN", token);
-    } else if let Some(credentials) = facts.credentials {
+    } else if let Some(credentials) = inputs.credentials {
         put("AWS_ACCESS_KEY_ID", &credentials.access_key_id);
         put("AWS_SECRET_ACCESS_KEY", &credentials.secret_access_key);
         put("AWS_SESSION_TOKEN", &credentials.session_token);
     }
-    put("AWS_DEFAULT_REGION", facts.region);
-    put("AWS_REGION", facts.region);
+    put("AWS_DEFAULT_REGION", inputs.region);
+    put("AWS_REGION", inputs.region);
     let runtime = config.effective_runtime().unwrap_or("Image");
     // AWS does not define this variable for OS-only runtimes.
     if !runtime.starts_with("provided") {
@@ -165,13 +165,13 @@ pub(crate) fn environment(
     put("AWS_LAMBDA_FUNCTION_VERSION", &version);
     put(
         "AWS_LAMBDA_INITIALIZATION_TYPE",
-        facts.initialization.as_str(),
+        inputs.initialization.as_str(),
     );
-    let (group, stream) = facts.log_names;
+    let (group, stream) = inputs.log_names;
     put("AWS_LAMBDA_LOG_GROUP_NAME", group.as_str());
     // A snapshot would keep the name of its template's stream. AWS omits the variable, but version 4
     // of its Node.js client exits without it.
-    let stream = match facts.initialization {
+    let stream = match inputs.initialization {
         InitializationType::SnapStart => "unavailable",
         _ => stream.as_str(),
     };
@@ -179,10 +179,10 @@ pub(crate) fn environment(
     // The variable is left unset for the text format, which is the runtime clients' default. A
     // pre-started runtime (stem cell) has already read it as unset, and so can serve functions that
     // log text.
-    if facts.logging.format == LogFormat::Json {
-        put("AWS_LAMBDA_LOG_FORMAT", facts.logging.format.as_str());
+    if inputs.logging.format == LogFormat::Json {
+        put("AWS_LAMBDA_LOG_FORMAT", inputs.logging.format.as_str());
     }
-    if let Some(level) = facts.logging.application_level {
+    if let Some(level) = inputs.logging.application_level {
         // AWS's runtime clients omit the log records below this level.
         put("AWS_LAMBDA_LOG_LEVEL", level.as_str());
     }
@@ -205,7 +205,7 @@ pub(crate) fn environment(
     }
     // A URL that the user has set takes precedence, for S3 too.
     if !env.contains_key("AWS_ENDPOINT_URL") {
-        let SdkEndpoints { all, s3, .. } = facts.endpoints;
+        let SdkEndpoints { all, s3, .. } = inputs.endpoints;
         for (name, url) in [("AWS_ENDPOINT_URL", all), ("AWS_ENDPOINT_URL_S3", s3)] {
             if let Some(url) = url {
                 env.entry(name.to_owned()).or_insert_with(|| url.clone());
@@ -243,7 +243,7 @@ mod tests {
             "all".parse().unwrap(),
             "2030/01/02/f[$LATEST]ab".parse().unwrap(),
         );
-        let facts = EnvironmentInputs {
+        let inputs = EnvironmentInputs {
             key: &key,
             version: &version,
             region: "us-east-1",
@@ -263,7 +263,7 @@ mod tests {
             }),
             endpoints: &endpoints("http://127.0.0.1:9100"),
         };
-        let env = environment(&facts, SandboxOrigin::Pack(&manifest));
+        let env = environment(&inputs, SandboxOrigin::Pack(&manifest));
         let find = |name: &str| {
             let found = env.iter().find(|(n, _)| n == name);
             found.map(|(_, v)| v.as_str())
@@ -344,7 +344,7 @@ mod tests {
             let recipe = crate::runtimes::recipe::find(&name).unwrap();
             version.config.runtime = Some(recipe.name.clone());
             version.config.handler = None;
-            let facts = EnvironmentInputs {
+            let inputs = EnvironmentInputs {
                 key: &key,
                 version: &version,
                 region: "us-east-1",
@@ -355,7 +355,7 @@ mod tests {
                 credentials: None,
                 endpoints: &SdkEndpoints::default(),
             };
-            let env = environment(&facts, SandboxOrigin::Pack(&recipe.manifest()));
+            let env = environment(&inputs, SandboxOrigin::Pack(&recipe.manifest()));
             let env: BTreeMap<_, _> = env.into_iter().collect();
             let further = FURTHER
                 .iter()
@@ -379,7 +379,7 @@ mod tests {
         version.config.environment = Some(user.map(|(n, v)| (n.to_owned(), v.to_owned())).into());
         let own = |own: &[&str]| {
             let own: Vec<String> = own.iter().map(|one| (*one).to_owned()).collect();
-            let facts = EnvironmentInputs {
+            let inputs = EnvironmentInputs {
                 key: &key,
                 version: &version,
                 region: "us-east-1",
@@ -390,7 +390,7 @@ mod tests {
                 credentials: None,
                 endpoints: &endpoints("http://ours"),
             };
-            let env = environment(&facts, SandboxOrigin::Image(&own));
+            let env = environment(&inputs, SandboxOrigin::Image(&own));
             env.into_iter().collect::<BTreeMap<_, _>>()
         };
         let env = own(&[

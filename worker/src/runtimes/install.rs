@@ -314,7 +314,7 @@ impl PackBuild<'_> {
         write(&work.pack().join("packages.txt"), contents.as_bytes())?;
         self.fetch().await?;
         self.run_build_steps(&apt).await?;
-        self.place_files().await?;
+        self.copy_files().await?;
         if let Some(pypi) = recipe
             .pypi
             .as_ref()
@@ -462,7 +462,7 @@ impl PackBuild<'_> {
     }
 
     /// Puts the recipe's files, copies and links into the root.
-    async fn place_files(&self) -> Result<(), InstallError> {
+    async fn copy_files(&self) -> Result<(), InstallError> {
         let (recipe, root) = (self.recipe, self.work.root());
         for (to, from) in &recipe.copy {
             copy(&self.work.work().join(from), &root.join(to)).await?;

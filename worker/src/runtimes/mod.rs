@@ -279,10 +279,10 @@ impl Pack {
     /// Returns the first candidate that is a file, or a link that may lead to a file.
     fn entry<'a>(&self, candidates: &'a [String], mounts: &[Mount]) -> Result<&'a str, EntryError> {
         let is_there = |path: &Path| fs::symlink_metadata(path).is_ok_and(|meta| !meta.is_dir());
-        let mut places = candidates
+        let mut paths = candidates
             .iter()
             .map(|one| (one.as_str(), self.host(one, mounts)));
-        let Some((entry, path)) = places.find(|(_, path)| is_there(path)) else {
+        let Some((entry, path)) = paths.find(|(_, path)| is_there(path)) else {
             let names = candidates.join(" ");
             let text = format!("Couldn't find valid bootstrap(s): [{names}]");
             return Err(EntryError::Missing(text));
@@ -357,19 +357,19 @@ mod tests {
     #[test]
     fn sandboxes_of_a_replaced_pack_end_one_after_another() {
         let dir = tempfile::tempdir().unwrap();
-        let place = dir.path().join("r1");
+        let pack_dir = dir.path().join("r1");
         let manifest = "name = \"r1\"\nrecipe = \"1\"\nargv = [\"/bin/r\"]\n";
-        pack(&place, manifest);
+        pack(&pack_dir, manifest);
         let clock = Arc::new(ManualClock::new(0));
         let runtimes = RuntimePacks::new(dir.path().into(), clock.clone());
         let old = runtimes.pack("r1").unwrap();
         let is_over = |id| old.should_retire(SandboxId(id), MonotonicMs(clock.monotonic_ms()));
         runtimes.rescan();
         assert!(!is_over(0));
-        fs::rename(&place, dir.path().join("old")).unwrap();
+        fs::rename(&pack_dir, dir.path().join("old")).unwrap();
         runtimes.rescan();
         assert!(!is_over(0), "there is no other yet");
-        pack(&place, manifest);
+        pack(&pack_dir, manifest);
         runtimes.rescan();
         assert!(is_over(0) && !is_over(2) && is_over(RENEWING_S));
         clock.advance_ms(2_000);

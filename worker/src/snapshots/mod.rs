@@ -31,7 +31,7 @@ use crate::options::Options;
 use crate::rules::cache::{CacheItem, next_victim};
 use crate::sandbox::driver::SHARED_MEMORY;
 
-/// The places for decrypted snapshots. The tmpfs with the most free space is used.
+/// The directories for decrypted snapshots. The tmpfs with the most free space is used.
 const MEMORY_DIRS: [&str; 2] = ["/run/hearth", "/dev/shm"];
 
 /// The pause between two builds for one version. Each build doubles it twice.

@@ -616,7 +616,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn images_are_fetched_without_a_place_and_unpacked_with_one() {
+    async fn images_are_fetched_without_a_slot_and_unpacked_with_one() {
         let mut fixture = Fixture::new();
         let base = tar_of(&[("base", 1)]);
         let first = fixture.push("first", std::slice::from_ref(&base));
@@ -642,7 +642,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_image_has_one_place_however_many_layers_it_has() {
+    async fn an_image_has_one_slot_however_many_layers_it_has() {
         let (store, _) = Fixture::new().open(1 << 20);
         let (budget, digest) = (UnpackBudget::default(), Digest([1; 32]));
         let failed = move || CodeError::Fetch {

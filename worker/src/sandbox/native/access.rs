@@ -80,8 +80,8 @@ fn restrict<'a>(
             PathFd::new("/dev")?,
             make_bitflags!(AccessFs::{WriteFile | Truncate}),
         ))?;
-    for place in WRITABLE.into_iter().map(Path::new).chain(writable) {
-        rules = rules.add_rule(PathBeneath::new(PathFd::new(place)?, write_rights()))?;
+    for path in WRITABLE.into_iter().map(Path::new).chain(writable) {
+        rules = rules.add_rule(PathBeneath::new(PathFd::new(path)?, write_rights()))?;
     }
     let status = rules.restrict_self()?;
     Ok(!matches!(

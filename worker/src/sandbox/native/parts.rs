@@ -56,8 +56,8 @@ impl PartPools {
         let entrance = owned.group().entrance().map_err(setup("open a cgroup"))?;
         // The cgroups are mounted only if `/sys` is a real directory. A container image may have a
         // symbolic link there, which could lead anywhere, or nowhere.
-        let place = std::fs::symlink_metadata(spec.root.join("sys"));
-        if place.is_ok_and(|place| place.is_dir()) {
+        let metadata = std::fs::symlink_metadata(spec.root.join("sys"));
+        if metadata.is_ok_and(|metadata| metadata.is_dir()) {
             let shown = owned.group().shown().into_iter();
             request.groups = shown
                 .map(|(group, target)| MountRequest::read_only(group, &target))

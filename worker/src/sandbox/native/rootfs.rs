@@ -107,8 +107,8 @@ impl SharedMountDirs {
     /// only.
     pub(crate) fn create(state_dir: &Path) -> Result<Self, StepError> {
         let (shared, stage) = (state_dir.join("dev"), state_dir.join("stage"));
-        for place in [&shared, &stage] {
-            fs::create_dir_all(place).step(|| format!("create {}", place.display()))?;
+        for mount_point in [&shared, &stage] {
+            fs::create_dir_all(mount_point).step(|| format!("create {}", mount_point.display()))?;
         }
         let flags = MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC;
         mount(
@@ -176,11 +176,11 @@ fn create_sys(sys: &Path, empty: &Path) -> Result<(), StepError> {
         create_directory(&groups.join(name))?;
     }
     for (name, root) in cgroup::mount_only_hierarchies() {
-        let place = groups.join(name);
-        create_directory(&place)?;
+        let mount_point = groups.join(name);
+        create_directory(&mount_point)?;
         for source in [root.as_path(), empty] {
             let (none, flags) = (None::<&str>, MsFlags::MS_BIND);
-            mount(Some(source), &place, none, flags, none)
+            mount(Some(source), &mount_point, none, flags, none)
                 .step(|| format!("mount {} for sandboxes", source.display()))?;
         }
     }
@@ -195,7 +195,7 @@ fn masks() -> impl Iterator<Item = (&'static CStr, &'static CStr)> {
         .map(|directory| (c"/dev/empty", directory));
     files
         .chain(directories)
-        .filter(|(_, place)| Path::new(&*place.to_string_lossy()).exists())
+        .filter(|(_, mount_point)| Path::new(&*mount_point.to_string_lossy()).exists())
 }
 
 /// The detached mounts from which a sandbox's init builds its root file system. The spawner clones
@@ -247,7 +247,7 @@ impl MountTrees {
 
 /// Clones the trees of a sandbox, with the host's privileges.
 pub(crate) fn prepare(
-    places: &SharedMountDirs,
+    shared_dirs: &SharedMountDirs,
     request: &StartRequest,
     scratch: Option<OwnedFd>,
 ) -> Result<MountTrees, StepError> {
@@ -273,7 +273,7 @@ pub(crate) fn prepare(
         None
     } else {
         let attributes = ATTR_RDONLY | ATTR_NOSUID | ATTR_NODEV | ATTR_NOEXEC;
-        let tree = clone_whole_tree(&places.sys, attributes);
+        let tree = clone_whole_tree(&shared_dirs.sys, attributes);
         Some(tree.step(|| "clone the tree of control groups".to_owned())?)
     };
     Ok(MountTrees {
@@ -281,12 +281,12 @@ pub(crate) fn prepare(
             &c_string(&request.root)?,
             ATTR_RDONLY | ATTR_NOSUID | ATTR_NODEV,
         )?,
-        dev: clone(&places.dev, ATTR_RDONLY | ATTR_NOSUID | ATTR_NOEXEC)?,
+        dev: clone(&shared_dirs.dev, ATTR_RDONLY | ATTR_NOSUID | ATTR_NOEXEC)?,
         sys,
         groups: groups.collect::<Result<_, StepError>>()?,
         mounts: mounts.collect::<Result<_, StepError>>()?,
-        stage: places.stage.clone(),
-        masks: Rc::clone(&places.masks),
+        stage: shared_dirs.stage.clone(),
+        masks: Rc::clone(&shared_dirs.masks),
         tmp_mib: request.tmp_mib,
         scratch,
     })
@@ -339,15 +339,15 @@ fn mount_tmpfs(target: &CStr, flags: MsFlags, options: &str) -> Result<(), StepE
 fn mask_proc(masks: &[(&CStr, &CStr)]) -> Result<(), StepError> {
     // `/proc/sys` needs no mask, because the function cannot write there: the files belong to a
     // user that has no id in this namespace, and the sandbox's user (uid 993) has no capability.
-    for (cover, place) in masks {
+    for (cover, mount_point) in masks {
         mount(
             Some(*cover),
-            *place,
+            *mount_point,
             None::<&CStr>,
             MsFlags::MS_BIND,
             None::<&CStr>,
         )
-        .step(|| format!("mask {}", place.to_string_lossy()))?;
+        .step(|| format!("mask {}", mount_point.to_string_lossy()))?;
     }
     Ok(())
 }

@@ -154,7 +154,7 @@ fn prepare(worker: &OwnedFd) -> Result<Option<Spawner>, StepError> {
         .step(|| "watch the worker".to_owned())?;
     let netns = File::open("/proc/self/ns/net").step(|| "open the network namespace".to_owned())?;
     Ok(Some(Spawner {
-        places: SharedMountDirs::create(Path::new(&state_dir))?,
+        shared_dirs: SharedMountDirs::create(Path::new(&state_dir))?,
         worker: worker
             .try_clone()
             .step(|| "duplicate the socket".to_owned())?,
@@ -179,7 +179,7 @@ fn chown_output(output: &OwnedFd, uid_base: u32) -> Result<(), StepError> {
 struct Spawner {
     worker: OwnedFd,
     epoll: Epoll,
-    places: SharedMountDirs,
+    shared_dirs: SharedMountDirs,
     /// The spawner's own network namespace, to which it returns after each clone.
     netns: File,
     filter: Rc<Vec<seccompiler::sock_filter>>,
@@ -388,7 +388,7 @@ impl Spawner {
         };
         let is_template = request.snapshot == SnapshotRole::Template;
         let plan = InitPlan {
-            trees: rootfs::prepare(&self.places, request, scratch)?,
+            trees: rootfs::prepare(&self.shared_dirs, request, scratch)?,
             tasks,
             output,
             hostname: request.hostname.clone(),
@@ -448,8 +448,8 @@ impl Spawner {
                 child.phase = ChildPhase::Running(Some(end));
                 Ok(())
             }
-            // After a failure init still sends its usual reports, but the worker needs none of
-            // them.
+            // Harmless: after a failure init still sends its usual reports, but the worker needs
+            // none of them.
             (Ok(_) | Err(_), _) => Ok(()),
         }
     }

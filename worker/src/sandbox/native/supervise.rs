@@ -126,8 +126,8 @@ pub(super) fn start_all(
         worker,
         running: Vec::with_capacity(programs.len() + 1),
     };
-    for (place, program) in programs.iter().enumerate() {
-        supervisor.start(SandboxProcess::Extension(place), || {
+    for (index, program) in programs.iter().enumerate() {
+        supervisor.start(SandboxProcess::Extension(index), || {
             dup2_stdout(&output)?;
             dup2_stderr(&output)?;
             prepare_program(c"/")?;
@@ -237,10 +237,10 @@ impl Supervisor<'_> {
     fn reap(&mut self) {
         // Harmless: An error means that no child is left.
         while let Ok(Some((pid, status))) = sys::process::reap() {
-            let Some(place) = self.running.iter().position(|(running, _)| *running == pid) else {
+            let Some(index) = self.running.iter().position(|(running, _)| *running == pid) else {
                 continue;
             };
-            let (_, process) = self.running.swap_remove(place);
+            let (_, process) = self.running.swap_remove(index);
             let end = from_wait_status(status);
             if process == SandboxProcess::Runtime {
                 // Stop forwarding SIGTERM to the runtime, because the kernel may soon give its

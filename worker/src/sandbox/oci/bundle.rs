@@ -34,7 +34,7 @@ pub(super) struct BundlePaths {
 }
 
 /// Returns the contents of `config.json`.
-pub(super) fn config(request: &ShimRequest, places: &BundlePaths) -> Value {
+pub(super) fn config(request: &ShimRequest, paths: &BundlePaths) -> Value {
     let start = &request.start;
     let nothing: [&str; 0] = [];
     // An init that runs as root changes to the function's user in each of its children.
@@ -49,7 +49,7 @@ pub(super) fn config(request: &ShimRequest, places: &BundlePaths) -> Value {
         json!({"type": "uts"}),
         json!({"type": "mount"}),
         json!({"type": "cgroup"}),
-        json!({"type": "network", "path": places.network}),
+        json!({"type": "network", "path": paths.network}),
     ];
     let mut linux = json!({
         "maskedPaths": MASKED_FILES.iter().chain(&MASKED_DIRECTORIES).map(|path| path.to_string_lossy()).collect::<Vec<_>>(),
@@ -69,7 +69,7 @@ pub(super) fn config(request: &ShimRequest, places: &BundlePaths) -> Value {
     json!({
         "ociVersion": OCI_VERSION,
         "hostname": start.hostname,
-        "root": {"path": places.root, "readonly": true},
+        "root": {"path": paths.root, "readonly": true},
         "process": {
             "terminal": false,
             "user": {"uid": uid, "gid": gid, "umask": 0o022},
@@ -86,12 +86,12 @@ pub(super) fn config(request: &ShimRequest, places: &BundlePaths) -> Value {
                 {"type": "RLIMIT_CORE", "soft": CORE_BYTES, "hard": CORE_BYTES},
             ],
         },
-        "mounts": mounts(request, places),
+        "mounts": mounts(request, paths),
         "linux": linux,
     })
 }
 
-fn mounts(request: &ShimRequest, places: &BundlePaths) -> Vec<Value> {
+fn mounts(request: &ShimRequest, paths: &BundlePaths) -> Vec<Value> {
     let tmpfs = |target: &str, options: &[&str]| json!({"destination": target, "type": "tmpfs", "source": "tmpfs", "options": options});
     let bind = |source: &Path, target: &str, options: &[&str]| json!({"destination": target, "type": "bind", "source": source, "options": options});
     let shm = format!("size={SHM_MIB}m");
@@ -112,7 +112,7 @@ fn mounts(request: &ShimRequest, places: &BundlePaths) -> Vec<Value> {
             json!({"destination": "/sys/fs/cgroup", "type": "cgroup", "source": "cgroup", "options": options}),
         ]);
     }
-    mounts.push(match &places.tmp {
+    mounts.push(match &paths.tmp {
         Some(tmp) => bind(tmp, "/tmp", &["bind", "rw", "nosuid", "nodev"]),
         None => {
             let size = format!("size={}m", request.start.tmp_mib);
@@ -122,7 +122,7 @@ fn mounts(request: &ShimRequest, places: &BundlePaths) -> Vec<Value> {
             tmpfs("/tmp", &["nosuid", "nodev", "mode=1777", &uid, &gid, &size])
         }
     });
-    let further = request.start.mounts.iter().zip(&places.mounts);
+    let further = request.start.mounts.iter().zip(&paths.mounts);
     mounts.extend(further.map(|(wanted, source)| {
         let access = if wanted.writable { "rw" } else { "ro" };
         bind(source, &wanted.target, &["bind", access, "nosuid", "nodev"])
@@ -251,7 +251,7 @@ mod tests {
         }
     }
 
-    fn places() -> BundlePaths {
+    fn paths() -> BundlePaths {
         BundlePaths {
             root: "/run/x/root".into(),
             mounts: vec!["/run/x/m0".into()],
@@ -262,7 +262,7 @@ mod tests {
 
     #[test]
     fn no_privilege_is_written_into_a_configuration() {
-        let config = config(&request(true), &places());
+        let config = config(&request(true), &paths());
         let process = &config["process"];
         assert_eq!(process["noNewPrivileges"], true);
         for (set, capabilities) in process["capabilities"].as_object().unwrap() {
@@ -285,7 +285,7 @@ mod tests {
 
     #[test]
     fn the_user_namespace_can_be_turned_off() {
-        let config = config(&request(false), &places());
+        let config = config(&request(false), &paths());
         assert!(config["linux"].get("uidMappings").is_none());
         let kinds = config["linux"]["namespaces"].as_array().unwrap();
         assert!(kinds.iter().all(|namespace| namespace["type"] != "user"));
@@ -293,13 +293,13 @@ mod tests {
 
     #[test]
     fn limits_are_shown_unless_the_runtimes_own_kernel_knows_them() {
-        let is_shown = |exit_status, has_place: bool| {
+        let is_shown = |exit_status, has_mount_point: bool| {
             let mut request = request(true);
             request.runtime.exit_status = exit_status;
-            if !has_place {
+            if !has_mount_point {
                 request.start.groups.clear();
             }
-            let config = config(&request, &places());
+            let config = config(&request, &paths());
             let mut mounts = config["mounts"].as_array().unwrap().iter();
             mounts.any(|mount| mount["type"] == "cgroup")
         };

@@ -46,27 +46,27 @@ pub(super) fn create_empty(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Bind-mounts a directory (or file) at `place`, which is created. The mount is idmapped, so that
+/// Bind-mounts a directory (or file) at `mount_point`, which is created. The mount is idmapped, so that
 /// files owned by the host's root belong to root in the user namespace `users`.
 pub(super) fn bind_mount(
     source: &Path,
-    place: &Path,
+    mount_point: &Path,
     attributes: u64,
     users: Option<&File>,
 ) -> Result<(), StepError> {
     let created = if source.is_dir() {
-        fs::create_dir_all(place)
+        fs::create_dir_all(mount_point)
     } else {
-        fs::write(place, "")
+        fs::write(mount_point, "")
     };
-    created.step(|| format!("create {}", place.display()))?;
+    created.step(|| format!("create {}", mount_point.display()))?;
     let tree = clone_tree(&c_string(&source.to_string_lossy())?, attributes)
         .step(|| format!("clone the tree {}", source.display()))?;
     if let Some(users) = users {
         owners::map(&tree, users).step(|| "map the owners of files".to_owned())?;
     }
-    attach_tree(&tree, &c_string(&place.to_string_lossy())?)
-        .step(|| format!("attach {}", place.display()))
+    attach_tree(&tree, &c_string(&mount_point.to_string_lossy())?)
+        .step(|| format!("attach {}", mount_point.display()))
 }
 
 /// Covers `/dev` of a read-only root with a tmpfs that has the mount points of files below `/dev`.
@@ -109,7 +109,7 @@ fn has_mounts(mountinfo: &str, directory: &Path) -> bool {
         .lines()
         .filter_map(|line| line.split(' ').nth(4))
         .map(Path::new)
-        .any(|place| place != directory && place.starts_with(directory))
+        .any(|mount_point| mount_point != directory && mount_point.starts_with(directory))
 }
 
 /// Writes a new file that only root can read. `config.json` has the function's environment, which
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn bundles_of_an_earlier_life_are_removed() {
+    fn bundles_of_an_earlier_process_are_removed() {
         let home = tempfile::tempdir().unwrap();
         let bundles = home.path().join("oci/runc");
         fs::create_dir_all(bundles.join("1-2/root")).unwrap();

@@ -107,7 +107,7 @@ impl OciDriver {
             runtime: self.runtime.clone(),
             directory: self.state_dir.join(&spec.id),
             id: spec.id,
-            group: group.as_ref().map(|owned| owned.group().place()),
+            group: group.as_ref().map(|owned| owned.group().oci_path()),
             join: group
                 .as_ref()
                 .and_then(|owned| owned.group().unknown_to_runtimes()),

@@ -212,8 +212,8 @@ impl Shim {
     }
 
     fn start(&mut self) -> Result<WaitTarget, StartFailure> {
-        let places = self.mount().map_err(setup)?;
-        let config = bundle::config(&self.request, &places).to_string();
+        let paths = self.mount().map_err(setup)?;
+        let config = bundle::config(&self.request, &paths).to_string();
         directory::write_secret(&self.directory().join("config.json"), &config)
             .step(|| "write config.json".to_owned())
             .map_err(setup)?;
@@ -357,22 +357,27 @@ impl Shim {
         }
         let mut mounts = Vec::with_capacity(start.mounts.len());
         for (number, wanted) in start.mounts.iter().enumerate() {
-            let place = directory.join(format!("mount{number}"));
+            let mount_point = directory.join(format!("mount{number}"));
             let (access, users) = if wanted.writable {
                 (0, None)
             } else {
                 (ATTR_RDONLY, users.as_ref())
             };
-            directory::bind_mount(Path::new(&wanted.source), &place, plain | access, users)?;
-            mounts.push(place);
+            directory::bind_mount(
+                Path::new(&wanted.source),
+                &mount_point,
+                plain | access,
+                users,
+            )?;
+            mounts.push(mount_point);
         }
         let tmp = match &self.scratch {
             Some(tree) => {
-                let place = directory.join("tmp");
-                fs::create_dir_all(&place).step(|| "create a mount point".to_owned())?;
-                attach_tree(tree, &c_string(&place.to_string_lossy())?)
+                let mount_point = directory.join("tmp");
+                fs::create_dir_all(&mount_point).step(|| "create a mount point".to_owned())?;
+                attach_tree(tree, &c_string(&mount_point.to_string_lossy())?)
                     .step(|| "attach /tmp".to_owned())?;
-                Some(place)
+                Some(mount_point)
             }
             None => None,
         };

@@ -135,9 +135,9 @@ pub(crate) fn keep_only<const COUNT: usize>(
     let past = FIRST + RawFd::try_from(COUNT).map_err(io::Error::other)?;
     // The descriptors first move to higher numbers, so that none is overwritten before its turn.
     let mut moved = [-1; COUNT];
-    for (place, descriptor) in moved.iter_mut().zip(kept) {
+    for (slot, descriptor) in moved.iter_mut().zip(kept) {
         let raw = descriptor.into_raw_fd();
-        *place = if COUNT == 1 {
+        *slot = if COUNT == 1 {
             raw
         } else {
             // SAFETY: plain system call on a descriptor that this function owned.

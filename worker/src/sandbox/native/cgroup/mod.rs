@@ -112,7 +112,7 @@ pub trait Cgroup: Debug + Send + Sync {
     /// sandbox.
     fn shown(&self) -> Vec<(&Path, String)>;
     /// Returns the group's path below the root of each hierarchy, as an OCI runtime expects it.
-    fn place(&self) -> PathBuf;
+    fn oci_path(&self) -> PathBuf;
     /// Returns the file and the text to write to it to thaw the group. `None` without a freezer.
     fn thaw(&self) -> Option<(PathBuf, &'static str)>;
     /// Returns the file that lists the group's processes.
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn a_groups_place_is_the_same_below_every_root() {
+    fn a_groups_path_is_the_same_below_every_root() {
         let expected = Path::new("/hearth/c-1/77-0");
         for root in ["/sys/fs/cgroup", "/sys/fs/cgroup/memory", "/x/y/z"] {
             let directory = Path::new(root).join("hearth/c-1/77-0");

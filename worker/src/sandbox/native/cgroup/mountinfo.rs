@@ -21,15 +21,15 @@ impl CgroupMounts {
             let Some((left, right)) = line.split_once(" - ") else {
                 continue;
             };
-            let Some(place) = left.split(' ').nth(4) else {
+            let Some(mount_point) = left.split(' ').nth(4) else {
                 continue;
             };
             let mut right = right.split(' ');
             match (right.next(), right.nth(1)) {
-                (Some("cgroup2"), _) => mounts.unified = Some(place.into()),
+                (Some("cgroup2"), _) => mounts.unified = Some(mount_point.into()),
                 (Some("cgroup"), Some(options)) => {
                     for controller in options.split(',') {
-                        mounts.v1.insert(controller.to_owned(), place.into());
+                        mounts.v1.insert(controller.to_owned(), mount_point.into());
                     }
                 }
                 // Other file systems are of no interest.

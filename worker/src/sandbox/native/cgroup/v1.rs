@@ -213,7 +213,7 @@ impl Cgroup for CgroupV1 {
             .collect()
     }
 
-    fn place(&self) -> PathBuf {
+    fn oci_path(&self) -> PathBuf {
         cgroup_path(&self.memory)
     }
 

@@ -234,7 +234,7 @@ impl Cgroup for CgroupV2 {
         vec![(self.path.as_path(), SHOWN_AT.to_owned())]
     }
 
-    fn place(&self) -> PathBuf {
+    fn oci_path(&self) -> PathBuf {
         cgroup_path(&self.path)
     }
 

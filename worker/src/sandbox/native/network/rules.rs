@@ -468,8 +468,8 @@ mod tests {
             "ip daddr 10.0.0.0/8 reject",
             "169.254.0.0/16",
         ];
-        let places: Vec<usize> = order.map(|text| position(&rules, text)).into();
-        assert!(places.is_sorted(), "{places:?}\n{rules}");
+        let positions: Vec<usize> = order.map(|text| position(&rules, text)).into();
+        assert!(positions.is_sorted(), "{positions:?}\n{rules}");
         let host = policy.host("hearth7", "198.18.0.28/30");
         let (before, input) = host.split_at(position(&host, "chain input"));
         for (chain, rejection) in [(before, "fib daddr type local reject"), (input, "reject")] {

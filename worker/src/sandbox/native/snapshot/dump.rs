@@ -121,15 +121,15 @@ impl Dump<'_> {
     async fn save_files(&self) -> io::Result<()> {
         let root = self.proc.join("root");
         let mut entries = Vec::new();
-        for place in WRITABLE {
-            let relative = Path::new(place.trim_start_matches('/'));
+        for writable in WRITABLE {
+            let relative = Path::new(writable.trim_start_matches('/'));
             // An image may have a link there, which would be resolved in the host's root.
             if fs::symlink_metadata(root.join(relative))?.is_symlink() {
-                return Err(io::Error::other(format!("{place} is a symbolic link")));
+                return Err(io::Error::other(format!("{writable} is a symbolic link")));
             }
             for (count, entry) in fs::read_dir(root.join(relative))?.enumerate() {
                 if count == ENTRIES_MAX {
-                    let message = format!("{place} has more than {ENTRIES_MAX} entries");
+                    let message = format!("{writable} has more than {ENTRIES_MAX} entries");
                     return Err(io::Error::other(message));
                 }
                 entries.push(relative.join(entry?.file_name()));

@@ -76,7 +76,7 @@ const LOG_BYTES: u64 = 256 * 1024;
 /// The maximum length of a reason. Even escaped as JSON it fits in a report of init.
 const REASON_CHARS: usize = 400;
 
-/// The facts about a snapshot that a restore needs besides CRIU's files.
+/// The data about a snapshot that a restore needs besides CRIU's files.
 #[derive(Debug, Serialize, Deserialize)]
 struct Manifest {
     /// The inode of the output pipe, by which CRIU names it.

@@ -123,11 +123,11 @@ fn restore_processes(
 /// Enters a copy of the mount namespace, in which CRIU's pack is the working directory.
 fn mount_tools([tools, snapshot]: [OwnedFd; 2]) -> io::Result<File> {
     unshare(CloneFlags::CLONE_NEWNS)?;
-    let shared = [c"proc", c"dev", c"tmp"].map(|place| (clone_whole_tree(place, 0), place));
+    let shared = [c"proc", c"dev", c"tmp"].map(|target| (clone_whole_tree(target, 0), target));
     attach_tree(&tools, c"/dev/empty")?;
     fchdir(&tools)?;
-    for (tree, place) in shared {
-        attach_tree(tree?, place)?;
+    for (tree, target) in shared {
+        attach_tree(tree?, target)?;
     }
     attach_tree(snapshot, &CString::new(SNAPSHOT)?)?;
     File::open("/proc/self/ns/mnt")
