@@ -286,9 +286,9 @@ impl Registry {
     ) -> Result<Url, RegistryError> {
         let mut url: Url = realm
             .parse()
-            .map_err(|_| question.protocol("its token server has no address"))?;
+            .map_err(|_| question.protocol("the URL of its token server is missing or invalid"))?;
         if !is_allowed(&self.options, &url) {
-            let text = "its token server is not contacted over plain HTTP unless registries.plain_http names it";
+            let text = "its token server uses plain HTTP; add that host to registries.plain_http to allow it";
             return Err(question.protocol(text));
         }
         {
@@ -328,7 +328,7 @@ impl Registry {
             }
         }
         let bytes = read_limited(question, response, TOKEN_MAX_BYTES).await?;
-        let unusable = || question.protocol("its token server gave no token");
+        let unusable = || question.protocol("its token server returned no token");
         let reply: TokenResponse = serde_json::from_slice(&bytes).map_err(|_| unusable())?;
         let token = if reply.token.is_empty() {
             reply.access_token

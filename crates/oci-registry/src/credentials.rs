@@ -84,8 +84,8 @@ fn covers(key: &str, host: &str, repository: &str) -> Option<usize> {
 /// namespace wins. An entry without a user name is ignored: `docker login` writes such entries when
 /// a credential helper has the password. The error never quotes the file's content.
 fn find(text: &str, host: &str, repository: &str) -> Result<Option<Credentials>, &'static str> {
-    let file: DockerConfig =
-        serde_json::from_str(text).map_err(|_| "it is not as Docker's config.json")?;
+    let file: DockerConfig = serde_json::from_str(text)
+        .map_err(|_| "it does not have the format of Docker's config.json")?;
     let covering = file
         .auths
         .iter()

@@ -11,11 +11,11 @@ use hearth_core::image::ManifestError;
 pub enum RegistryError {
     /// The operator's options do not allow images from this registry.
     #[error(
-        "images from {host} are not allowed here. Use a registry that the option registries.allow names, or have it added"
+        "images from {host} are not allowed in this cluster. Use a registry that is listed in the option registries.allow, or ask the operator to add this one"
     )]
     NotAllowed { host: String },
     /// The repository, tag or digest does not exist.
-    #[error("{what} does not exist in {host}. Push it, or name one that is there")]
+    #[error("{what} does not exist in {host}. Check the name, or push the image")]
     NotFound {
         host: String,
         /// The image or layer that was requested.
@@ -32,7 +32,7 @@ pub enum RegistryError {
     },
     /// The registry did not respond, or it is out of service for now.
     #[error(
-        "{host} cannot be queried for images: {reason}. Check the name and that it can be reached; a registry without TLS must be named by the option registries.plain_http, the CA of one with a certificate of a CA of its own by registries.ca"
+        "{host} cannot be queried for images: {reason}. Check the host name and the network. If the registry has no TLS, add it to the option registries.plain_http. If it has a private CA, set registries.ca"
     )]
     Unreachable {
         host: String,
@@ -40,14 +40,16 @@ pub enum RegistryError {
         reason: String,
     },
     /// The response is not a valid registry response.
-    #[error("{host} does not respond as a registry: {reason}")]
+    #[error("{host} sent an invalid registry response: {reason}")]
     Protocol {
         host: String,
         /// The problem with the response.
         reason: String,
     },
     /// The received bytes have a different digest than expected.
-    #[error("{host} gave {what} with other content than its digest says. Push the image again")]
+    #[error(
+        "{host} returned {what} with content that does not match its digest. Push the image again"
+    )]
     Digest {
         host: String,
         /// The image or layer that was requested.

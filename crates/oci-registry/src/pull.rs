@@ -336,7 +336,7 @@ impl<'a> HashingFileWriter<'a> {
     /// Writes and hashes the buffered bytes.
     async fn write(&mut self) -> Result<(), RegistryError> {
         let Some(mut file) = self.file.take() else {
-            let lost = io::Error::other("an earlier write was given up");
+            let lost = io::Error::other("an earlier write was cancelled");
             return disk(self.path, Err(lost));
         };
         let (mut hash, data) = (

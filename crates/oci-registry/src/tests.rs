@@ -284,9 +284,7 @@ async fn a_password_does_not_go_to_a_token_server_without_tls() {
         .await
         .unwrap_err();
     assert!(
-        error
-            .to_string()
-            .contains("token server is not contacted over plain HTTP"),
+        error.to_string().contains("token server uses plain HTTP"),
         "{error}"
     );
 }

@@ -65,7 +65,7 @@ def test_a_runtime_is_installed_on_first_use_and_distributed_to_a_cluster(tmp_pa
     try:
         damaged = tmp_path / "damaged.tar.gz"
         damaged.write_bytes(archive.read_bytes()[:100_000])
-        assert "not a complete file" in hearth(cluster, "runtime", "import", "--cluster", damaged, check=False).stderr
+        assert "file is incomplete" in hearth(cluster, "runtime", "import", "--cluster", damaged, check=False).stderr
         assert "is on 2 " in hearth(cluster, "runtime", "import", "--cluster", archive).stdout
         create(cluster.client(), "c", {"bootstrap": BOOTSTRAP}, runtime=OS_ONLY)
         assert invoke(cluster.client(), "c")[1] == "ran"

@@ -460,7 +460,7 @@ def test_unresolvable_images_are_rejected_at_creation(place):
     whole = file.read_bytes()
     try:
         file.write_bytes(whole.replace(b'"schemaVersion":2', b'"schemaVersion": 2'))
-        assert "with other content than its digest says" in place.refusal(lying)[2]
+        assert "content that does not match its digest" in place.refusal(lying)[2]
         file.write_bytes(b"{")
         assert place.refusal(lying)[:2] == (400, INVALID)
     finally:
@@ -515,7 +515,7 @@ def test_an_image_that_breaks_later_fails_the_function_with_awss_reason(place, n
     file = layers_of(place, "late/lying:1")
     file.write_bytes(file.read_bytes()[:-1] + b"x")
     code, text = place.failure(f"{name}-2", lying)
-    assert code == "InvalidImage" and "other content than its digest says" in text
+    assert code == "InvalidImage" and "content that does not match its digest" in text
     # A layer that is what the manifest says and no archive.
     place.push("torn", "late/torn:1")
     manifest = place.open.manifest("late/torn:1")[0]

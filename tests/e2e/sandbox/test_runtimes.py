@@ -596,5 +596,5 @@ def test_a_conda_package_with_another_digest_is_rejected(tmp_path):
     recipe = tmp_path / "mine.toml"
     recipe.write_text(f'name = "mine"\nextends = "python3.12"\nconda.libexpat.sha256 = "{"0" * 64}"\n')
     done = install(tmp_path / "packs", recipe)
-    assert done.returncode != 0 and "is not what the recipe pins" in done.stderr, done.stderr
+    assert done.returncode != 0 and "does not match the digest in the recipe" in done.stderr, done.stderr
     assert [path.name for path in (tmp_path / "packs").iterdir()] == [".lock"]

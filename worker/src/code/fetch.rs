@@ -136,13 +136,13 @@ impl RemotePackageSource {
             };
             length += chunk.data.len() as u64;
             if length > code.size_bytes {
-                return Err(peer(&"more bytes than the package has"));
+                return Err(peer(&"the download is larger than the package"));
             }
             hash.update(&chunk.data);
             file = write(file, chunk.data).await.map_err(own)?;
         }
         if Digest(hash.finalize().into()) != code.digest {
-            return Err(peer(&"the content does not have the digest"));
+            return Err(peer(&"the content does not match the digest"));
         }
         Ok(())
     }

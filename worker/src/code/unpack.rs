@@ -175,14 +175,14 @@ fn clean_path(name: &str) -> Result<PathBuf, UnpackError> {
     }
     if name.len() > PATH_MAX_BYTES {
         let name = format!("{}...", name.chars().take(64).collect::<String>());
-        let rule = "has too long a path";
+        let rule = "has a path that is too long";
         return Err(UnpackError::Entry { name, rule });
     }
     let mut path = PathBuf::new();
     for component in Path::new(name).components() {
         match component {
             Component::Normal(part) if part.len() > NAME_MAX_BYTES => {
-                return Err(reject("has too long a name in its path"));
+                return Err(reject("has a path component that is too long"));
             }
             Component::Normal(part) => path.push(part),
             Component::CurDir => {}
@@ -221,7 +221,7 @@ impl Unpacker<'_> {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {
                 return Err(UnpackError::Entry {
                     name: path.display().to_string(),
-                    rule: "is a directory and something else at once",
+                    rule: "is a directory, but another entry has the same path",
                 });
             }
             Err(e) => return Err(self.disk(path)(e)),
@@ -257,7 +257,7 @@ impl Unpacker<'_> {
             .map_err(|e| match e.raw_os_error() {
                 Some(libc::EISDIR | libc::ELOOP) => UnpackError::Entry {
                     name: name.to_owned(),
-                    rule: "is a file and something else at once",
+                    rule: "is a file, but another entry has the same path",
                 },
                 _ => self.disk(path)(e),
             })?;
@@ -300,7 +300,7 @@ impl Unpacker<'_> {
         let target = PathBuf::from(target);
         self.link_bytes += path.as_os_str().len() + target.as_os_str().len();
         if self.link_bytes > LINKS_MAX_BYTES {
-            return Err(reject("is one symbolic link too many"));
+            return Err(reject("exceeds the limit for symbolic links"));
         }
         self.links.push((path, target));
         Ok(())
@@ -314,7 +314,7 @@ impl Unpacker<'_> {
             symlink(&target, self.root.join(&path)).map_err(|e| match e.kind() {
                 io::ErrorKind::AlreadyExists => UnpackError::Entry {
                     name: path.display().to_string(),
-                    rule: "is a symbolic link and something else at once",
+                    rule: "is a symbolic link, but another entry has the same path",
                 },
                 _ => self.disk(&path)(e),
             })?;

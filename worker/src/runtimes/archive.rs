@@ -98,7 +98,7 @@ pub async fn inspect(file: &Path) -> Result<ArchiveContent, InstallError> {
     found.ok_or_else(|| {
         failed(
             &step,
-            "it is not a complete file of `hearth runtime export`",
+            "the file is incomplete, or was not created by `hearth runtime export`",
         )
     })
 }
@@ -133,7 +133,10 @@ impl Installer {
         let is_plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_');
         let name = manifest.name;
         if name.is_empty() || name.starts_with('.') || !name.bytes().all(is_plain) {
-            return Err(failed(&step, format!("{name:?} is no name of a runtime")));
+            return Err(failed(
+                &step,
+                format!("{name:?} is not a valid runtime name"),
+            ));
         }
         let machines = machine::pack_architecture(&work.pack())?;
         if let Some(other) = machines.filter(|other| other != machine::NATIVE) {

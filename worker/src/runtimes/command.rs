@@ -117,7 +117,7 @@ fn reason(text: &str) -> String {
         UNREACHABLE.iter().any(|words| line.contains(words))
     };
     let line = lines().find(is_telling).or_else(|| lines().next_back());
-    line.unwrap_or("it says nothing")
+    line.unwrap_or("it printed nothing")
         .chars()
         .take(LINE_MAX)
         .collect()
@@ -152,7 +152,7 @@ mod tests {
                 "npm error code ECONNREFUSED",
             ),
             ("a\nlast\n\n", "last"),
-            ("", "it says nothing"),
+            ("", "it printed nothing"),
         ] {
             assert_eq!(reason(text), expected);
         }

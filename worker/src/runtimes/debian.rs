@@ -75,7 +75,7 @@ impl Apt {
         let text = suites::sources(&targets, host, suite, more, keyring);
         let text = text.ok_or_else(|| InstallError::Step {
             step: format!("looking for a source of Debian {suite}"),
-            output: format!("apt's sources have none of Debian for this host's release ({host:?})"),
+            output: format!("apt has no Debian source for this host's release ({host:?}); add one to /etc/apt/sources.list"),
         })?;
         let path = dir.join("hearth.sources");
         write(&path, text.as_bytes())?;

@@ -68,7 +68,7 @@ impl Installer {
         progress: impl Fn(&str) + Send + Sync,
     ) -> Result<InstallOutcome, InstallError> {
         if !is_valid_name(name) {
-            return Err(unfit(format!("{name:?} is no name of a runtime")));
+            return Err(unfit(format!("{name:?} is not a valid runtime name")));
         }
         let before = source(&self.dir, name).filter(|source| source.reference == *reference);
         if before.is_some() && !is_again {
@@ -116,7 +116,7 @@ impl Installer {
 
 fn unfit(output: String) -> InstallError {
     InstallError::Step {
-        step: "making a pack from an image".to_owned(),
+        step: "building a pack from an image".to_owned(),
         output,
     }
 }
@@ -132,7 +132,9 @@ fn manifest(
     let is_managed = has(BOOTSTRAP);
     if !is_managed && !has(ENTRYPOINT) {
         let text = format!("{reference} has neither /{ENTRYPOINT} nor /{BOOTSTRAP}");
-        return Err(unfit(format!("{text}: it is no base image of AWS Lambda")));
+        return Err(unfit(format!(
+            "{text}: it is not a base image of AWS Lambda"
+        )));
     }
     let (program, entry) = if is_managed {
         (format!("/{BOOTSTRAP}"), Vec::new())
@@ -200,7 +202,7 @@ mod tests {
         let reference: Reference = "r.io/lambda/python:3.12".parse().unwrap();
         let read = || manifest("r", &reference, &image(), dir.path());
         let error = read().unwrap_err().to_string();
-        assert!(error.contains("no base image of AWS Lambda"), "{error}");
+        assert!(error.contains("not a base image of AWS Lambda"), "{error}");
         write(&dir.path().join(ENTRYPOINT), b"").unwrap();
         let own = read().unwrap();
         assert_eq!((own.argv, own.entry.len()), (vec!["{entry}".to_owned()], 2));

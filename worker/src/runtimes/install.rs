@@ -73,7 +73,7 @@ pub enum InstallError {
         reason: String,
     },
     /// A downloaded package does not match the digest in the recipe.
-    #[error("{what} is not what the recipe pins: its digest is {found}, not {expected}")]
+    #[error("{what} does not match the digest in the recipe: found {found}, not {expected}")]
     Digest {
         /// The name of the downloaded package.
         what: String,
@@ -260,7 +260,7 @@ impl Installer {
             return Err(error);
         }
         progress(&format!(
-            "warning: {name} is of another recipe and stays as it is: {error}"
+            "warning: {name} could not be rebuilt from the current recipe, so the installed pack is kept: {error}"
         ));
         Ok(InstallOutcome::Kept)
     }

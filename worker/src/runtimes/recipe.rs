@@ -391,7 +391,7 @@ fn parse(mut table: Table) -> Result<Recipe, String> {
         let mut merged = built_in()
             .chain(tables(&PARTS))
             .find(|table| name_of(table) == base)
-            .ok_or_else(|| format!("it extends {base}, which there is no recipe of"))?;
+            .ok_or_else(|| format!("it extends {base}, which has no recipe"))?;
         merge(&mut merged, table);
         table = merged;
     }
@@ -420,7 +420,7 @@ fn finish(table: Table) -> Result<Recipe, String> {
     recipe.digest = hex::encode(digest.finalize());
     recipe.packages.extend(EVERYWHERE.map(str::to_owned));
     if !super::is_valid_name(&recipe.name) {
-        return Err("the name is not one of letters, digits, `.`, `-` and `_`".to_owned());
+        return Err("the name may contain only letters, digits, `.`, `-` and `_`".to_owned());
     }
     let inside = recipe.file.keys().chain(recipe.link.keys());
     let paths = inside
@@ -430,7 +430,9 @@ fn finish(table: Table) -> Result<Recipe, String> {
     for path in paths {
         let leaves = path.starts_with('/') || path.split('/').any(|part| part == "..");
         if path.is_empty() || leaves {
-            return Err(format!("path {path:?} is not relative, or leads out"));
+            return Err(format!(
+                "path {path:?} must be relative and must not contain `..`"
+            ));
         }
     }
     Ok(recipe)
@@ -530,7 +532,7 @@ mod tests {
             ("name='../x'\nextends='provided.al2'\n", "letters"),
             (
                 "name='x'\nextends='provided.al2'\n[file]\n'../x'=''\n",
-                "leads out",
+                "must be relative",
             ),
             ("name='x'\nextends='provided.al2'\nwhat=1\n", "what"),
             ("name=", "recipe"),

@@ -52,7 +52,7 @@ impl DriverSet {
             .chain(self.others.keys().map(String::as_str))
             .collect();
         DriverError::Unsupported(format!(
-            "there is no sandbox driver {name:?} here, but {}; correct the tag hearth:sandbox, or name the driver in the worker's [oci] table",
+            "this worker has no sandbox driver {name:?}, only {}; correct the tag hearth:sandbox, or name the driver in the worker's [oci] table",
             known.join(", ")
         ))
     }

@@ -51,7 +51,9 @@ impl PlainDir {
             let entry = entry?;
             let meta = entry.metadata()?;
             if !meta.is_file() {
-                return Err(io::Error::other("a snapshot has an entry that is no file"));
+                return Err(io::Error::other(
+                    "a snapshot has an entry that is not a file",
+                ));
             }
             let length = usize::try_from(meta.len()).map_err(io::Error::other)?;
             Ok((entry.file_name(), length))

@@ -58,7 +58,7 @@ pub enum LayerError {
     Archive(String),
     /// The layer's content does not match its digest in the image's configuration.
     #[error(
-        "a layer of the image has other content than its configuration says. Push the image again"
+        "a layer of the image does not match the digest in the image's configuration. Push the image again"
     )]
     DiffId,
     /// An entry breaks a rule.
@@ -298,13 +298,13 @@ fn clean_path(bytes: &[u8]) -> Result<PathBuf, LayerError> {
         return Err(reject(&name, "has a NUL byte in its name"));
     }
     if bytes.len() > PATH_MAX_BYTES {
-        return Err(reject(&name, "has too long a path"));
+        return Err(reject(&name, "has a path that is too long"));
     }
     let mut path = PathBuf::new();
     for component in Path::new(OsStr::from_bytes(bytes)).components() {
         match component {
             Component::Normal(part) if part.len() > NAME_MAX_BYTES => {
-                return Err(reject(&name, "has too long a name in its path"));
+                return Err(reject(&name, "has a path component that is too long"));
             }
             Component::Normal(part) => path.push(part),
             Component::CurDir | Component::RootDir | Component::Prefix(_) => {}
@@ -374,7 +374,7 @@ impl Unpacker<'_> {
         match entry_kind(last) {
             EntryKind::Plain => {}
             EntryKind::Ignored => return Ok(()),
-            EntryKind::Bad => return Err(reject(&name, "takes away what it may not")),
+            EntryKind::Bad => return Err(reject(&name, "is an invalid whiteout")),
             EntryKind::Opaque | EntryKind::Whiteout(_) => {
                 return self.create(&name, &path, 0o600).map(drop);
             }
@@ -393,7 +393,7 @@ impl Unpacker<'_> {
             EntryType::Link => self.hard_link(&name, &path, &link()),
             // A function gets no device files from its image. The sandbox has its own in /dev.
             EntryType::Char | EntryType::Block | EntryType::Fifo => Ok(()),
-            _ => Err(reject(&name, "is of a kind that is not supported")),
+            _ => Err(reject(&name, "has an unsupported file type")),
         }
     }
 
@@ -413,10 +413,7 @@ impl Unpacker<'_> {
             match fs::create_dir(self.root.join(path)) {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                    return Err(reject(
-                        name,
-                        "needs a directory where there is something else",
-                    ));
+                    return Err(reject(name, "has a parent that is not a directory"));
                 }
                 Err(error) => return Err(self.disk(path)(error)),
             }
@@ -441,7 +438,7 @@ impl Unpacker<'_> {
     fn clear_path(&mut self, name: &str, path: &Path) -> Result<PathBuf, LayerError> {
         self.parent_of(name, path)?;
         if self.directories.contains(path) {
-            return Err(reject(name, "is a directory and something else at once"));
+            return Err(reject(name, "has the same path as a directory"));
         }
         let full = self.root.join(path);
         match fs::remove_file(&full) {
@@ -503,7 +500,10 @@ impl Unpacker<'_> {
         let from = self.root.join(&target);
         let is_file = || fs::symlink_metadata(&from).is_ok_and(|meta| !meta.is_dir());
         if target == path || !target.parent().is_some_and(is_real) || !is_file() {
-            return Err(reject(name, "is a hard link to what is not in its layer"));
+            return Err(reject(
+                name,
+                "is a hard link to a file that is not in its layer",
+            ));
         }
         let full = self.clear_path(name, path)?;
         fs::hard_link(&from, full).map_err(self.disk(path))

@@ -714,14 +714,14 @@ mod tests {
             (
                 &lying,
                 "InvalidImage",
-                "other content than its configuration says",
+                "does not match the digest in the image's configuration",
             ),
             (
                 &unnamed,
                 "InvalidImage",
                 "must begin with a registry's host",
             ),
-            (&deleted, "ImageDeleted", "Push it"),
+            (&deleted, "ImageDeleted", "push the image"),
         ] {
             let error = ensure(&store, code).await.unwrap_err();
             assert_eq!(error.reason_code(), (reason, true));

@@ -243,7 +243,7 @@ impl SpawnerClient {
             if !table.closed {
                 tracing::error!(
                     sandboxes = table.entries.len(),
-                    "the spawner exited, and its sandboxes too"
+                    "the spawner exited, which killed its sandboxes"
                 );
             }
             table.closed = true;

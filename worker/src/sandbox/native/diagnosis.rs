@@ -16,7 +16,7 @@ pub(super) fn diagnose(no_cgroups: Option<&str>, allow_no_cgroups: bool) -> Vec<
     if !nix::unistd::geteuid().is_root() {
         add(
             true,
-            "not root: the native driver needs root (or CAP_SYS_ADMIN and its kin) on the host"
+            "not root: the native driver needs root (or CAP_SYS_ADMIN and related capabilities) on the host"
                 .to_owned(),
         );
     }
@@ -44,7 +44,7 @@ pub(super) fn diagnose(no_cgroups: Option<&str>, allow_no_cgroups: bool) -> Vec<
         add(true, "the kernel has no seccomp filters".to_owned());
     }
     if !access::is_available() {
-        let message = "the kernel has no Landlock, or it is not switched on (boot option lsm=): one wall fewer";
+        let message = "Landlock is not enabled, so sandboxes have one isolation layer fewer: add landlock to the boot option lsm=";
         add(false, message.to_owned());
     }
     if let Some(reason) = no_cgroups {

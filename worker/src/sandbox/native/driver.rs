@@ -202,7 +202,10 @@ async fn group_pool(
         .map_err(|error| setup("sweep cgroups")(io::Error::other(error)))?;
     let (swept, hierarchy) = swept.map_err(setup("sweep cgroups"))?;
     if swept > 0 {
-        tracing::warn!(swept, "sandboxes of an earlier incarnation were killed");
+        tracing::warn!(
+            swept,
+            "sandboxes left by an earlier worker process were killed"
+        );
     }
     // Cgroup names include the process id, so that they also differ from those of earlier worker
     // processes that could not be removed.
@@ -230,7 +233,7 @@ async fn scratch_pool(config: &NativeConfig) -> Result<Option<ScratchPool>, Diag
         .map_err(|error| Diagnosis {
             fatal: false,
             message: format!(
-                "/tmp is a tmpfs, charged to the function's memory: no disk images here ({error})"
+                "/tmp is a tmpfs, charged to the function's memory: this host cannot create disk images ({error})"
             ),
         })
 }

@@ -51,7 +51,11 @@ impl<T: Send + 'static> PrebuiltPool<T> {
             match ready.recv().await {
                 Some((attempt, Err(_))) if attempt <= before => {}
                 Some((_, created)) => return created,
-                None => return Err(io::Error::other("the thread that creates it has exited")),
+                None => {
+                    return Err(io::Error::other(
+                        "the thread that prepares sandbox resources has exited",
+                    ));
+                }
             }
         }
     }

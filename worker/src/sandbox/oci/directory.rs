@@ -46,8 +46,8 @@ pub(super) fn create_empty(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Bind-mounts a directory (or file) at `mount_point`, which is created. The mount is idmapped, so that
-/// files owned by the host's root belong to root in the user namespace `users`.
+/// Bind-mounts a directory (or file) at `mount_point`, which is created. The mount is idmapped, so
+/// that files owned by the host's root belong to root in the user namespace `users`.
 pub(super) fn bind_mount(
     source: &Path,
     mount_point: &Path,

@@ -232,7 +232,7 @@ async fn wait_until_started(socket: &AsyncFd<OwnedFd>, program: String) -> Resul
         Ok(Ok(Some(InitReport::Ended(_) | InitReport::Failed(_)) | None)) => {
             Err(DriverError::Closed)
         }
-        Ok(Err(source)) => Err(setup("hear the shim")(source)),
+        Ok(Err(source)) => Err(setup("read the shim's report")(source)),
         Err(_) => Err(setup("wait for the shim")(io::ErrorKind::TimedOut.into())),
     }
 }
@@ -297,7 +297,7 @@ impl ShimSandbox {
         let _ = nix::sys::socket::shutdown(raw, nix::sys::socket::Shutdown::Write);
         let ended = tokio::time::timeout(CLEAR_DEADLINE, self.shim.wait()).await;
         if ended.is_err() {
-            tracing::warn!("the shim of a sandbox did not end; it is killed");
+            tracing::warn!("the shim of a sandbox did not exit in time, so it is killed");
             // Harmless: This fails only if the shim has exited meanwhile.
             let _ = self.shim.kill().await;
         }

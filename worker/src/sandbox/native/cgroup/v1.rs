@@ -38,7 +38,7 @@ impl HierarchyV1 {
     ) -> Result<Self, String> {
         let base = |controller: &str| {
             let root = mounts.get(controller).ok_or_else(|| {
-                format!("cgroup controller {controller} is neither in version 2 nor mounted in version 1")
+                format!("cgroup controller {controller} is not available in cgroup v2 or v1; enable it on the host")
             })?;
             let base = root.join(below);
             fs::create_dir_all(&base).map_err(|error| unwritable(root, &error))?;

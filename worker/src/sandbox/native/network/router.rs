@@ -179,7 +179,7 @@ pub(super) fn nft(arguments: &[&str], input: &str) -> io::Result<String> {
         .map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => io::Error::new(
                 error.kind(),
-                "the program nft is not there; install the package nftables",
+                "the program nft was not found; install the package nftables",
             ),
             _ => error,
         })?;
@@ -194,7 +194,7 @@ pub(super) fn nft(arguments: &[&str], input: &str) -> io::Result<String> {
     let first = output
         .lines()
         .next()
-        .unwrap_or("it says nothing")
+        .unwrap_or("it printed nothing")
         .to_owned();
     Err(io::Error::other(format!("nft: {first}")))
 }

@@ -95,8 +95,8 @@ impl RuleWatcher {
     pub(super) fn stop(self) -> io::Result<()> {
         drop(self.alive);
         let ended = self.thread.join();
-        let mut table =
-            ended.map_err(|_| io::Error::other("the thread that monitors it panicked"))?;
+        let mut table = ended
+            .map_err(|_| io::Error::other("the thread that monitors the firewall panicked"))?;
         table.remove()
     }
 }

@@ -207,7 +207,9 @@ fn check_threads() -> io::Result<()> {
         for thread in fs::read_dir(process.path().join("task"))? {
             let status = fs::read(thread?.path().join("status"))?;
             if !is_confined(&String::from_utf8_lossy(&status), &own) {
-                return Err(io::Error::other("a restored thread has other privileges"));
+                return Err(io::Error::other(
+                    "a restored thread has unexpected privileges",
+                ));
             }
         }
     }
