@@ -479,7 +479,7 @@ impl Unpacker<'_> {
         // source's time has changed.
         if let Some(modified) = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(modified_s))
         {
-            // Harmless: A timestamp that the file system cannot store is no reason to reject an image.
+            // Harmless: A timestamp that cannot be stored is no reason to reject an image.
             let _ = file.set_times(FileTimes::new().set_modified(modified));
         }
         Ok(())

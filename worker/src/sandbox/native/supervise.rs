@@ -185,7 +185,7 @@ impl Supervisor<'_> {
             ];
             match poll(&mut sources, PollTimeout::NONE) {
                 Ok(_) | Err(Errno::EINTR) => {}
-                // Harmless: Init cannot log. Its exit kills the sandbox, and the spawner reports that.
+                // Harmless: Init cannot log. The spawner reports its exit, which kills the sandbox.
                 Err(_) => sys::process::exit_now(1),
             }
             let [has_message, is_ended] = sources.map(|source| source.any().unwrap_or(false));
@@ -227,6 +227,7 @@ impl Supervisor<'_> {
                 let _ = kill(Pid::from_raw(-pid.as_raw()), Signal::SIGKILL);
             }
             // The runtime is already running, or has exited. There is nothing to do.
+            // Harmless: only the worker sends commands, and init cannot log.
             (Ok(InitCommand::StartRuntime), Some(_))
             | (Ok(InitCommand::KillRuntime), None)
             | (Err(_), _) => {}
