@@ -14,12 +14,13 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::sync::Semaphore;
-use tracing::debug;
+use tracing::{debug, warn};
 
 use crate::health::{Health, HealthReport};
 use crate::metrics::{CONTENT_TYPE, Metrics};
 use crate::net::{NetListener, NetStream};
 use crate::shutdown::Shutdown;
+use crate::telemetry::admit_log_line;
 
 /// The value of the `Server` header in all responses of the admin port. A gateway that makes a web
 /// request for a tenant discards a response with this value. It cannot block the request by
@@ -77,7 +78,9 @@ impl AdminServer {
             let stream = match listener.accept().await {
                 Ok(stream) => stream,
                 Err(error) => {
-                    debug!(%error, "a connection to the admin port could not be accepted");
+                    if let Some(suppressed) = admit_log_line("admin accept") {
+                        warn!(%error, suppressed, "a connection to the admin port could not be accepted");
+                    }
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
                     continue;
                 }
@@ -86,6 +89,7 @@ impl AdminServer {
             connections.spawn(async move {
                 let _place = place;
                 let serving = admin.serve_connection(stream, header_timeout);
+                // Harmless: a client that exceeds the time limit is disconnected, as intended.
                 let _ = tokio::time::timeout(CONNECTION_LIMIT, serving).await;
             });
         }

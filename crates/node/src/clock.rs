@@ -69,10 +69,10 @@ impl Clock for SystemClock {
         reason = "this is the clock all other code uses"
     )]
     fn unix_us(&self) -> u64 {
-        // A wall clock that is set to before 1970 reads as 1970.
+        // Harmless: a wall clock that is set to before 1970 reads as 1970.
         let since = SystemTime::now()
             .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
+            .unwrap_or(Duration::ZERO);
         u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
     }
 

@@ -120,9 +120,10 @@ pub fn check_format(dir: &Path) -> Result<(), DataDirError> {
         Ok(bytes) => match String::from_utf8_lossy(&bytes).trim().parse::<u32>() {
             Ok(FORMAT) => return Ok(()),
             Ok(other) => format!("format {other}"),
+            // Harmless: the damage is reported below.
             Err(_) => format!("a damaged file `{FORMAT_FILE}`"),
         },
-        // Without data, the error of an unusable path is reported when the directory is created.
+        // Harmless: without data, an unusable path is reported when the directory is created.
         Err(_) if !has_data && !path.is_file() => return Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => "an older format".to_owned(),
         Err(error) => return Err(io_error("read", &path)(error)),
@@ -278,6 +279,7 @@ fn lock(dir: &Path) -> Result<File, DataDirError> {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
             let mut pid = String::new();
+            // Harmless: the pid only adds to the error below.
             let _ = file.read_to_string(&mut pid);
             let pid = match pid.trim() {
                 "" => "unknown".to_owned(),
@@ -310,6 +312,7 @@ pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let written = write_synced(&temporary, bytes, mode).and_then(|()| fs::rename(&temporary, path));
     if let Err(error) = written {
         // Remove the temporary file, so that it does not use space if the disk is full.
+        // Harmless: the file may not exist, and the error of the write is returned.
         let _ = fs::remove_file(&temporary);
         return Err(error);
     }

@@ -84,6 +84,7 @@ impl SessionFile {
         if is_locked(&path) {
             return Ok(None);
         }
+        // Harmless: only a killed command leaves this file, and the next write replaces it.
         let _ = fs::remove_file(&path);
         let lock = File::create(path.with_extension("lock"))?;
         lock.lock()?;
@@ -100,7 +101,7 @@ impl SessionFile {
 
     /// Ends the session.
     pub fn end(&self) {
-        // A remaining file is ignored as soon as it is not locked.
+        // Harmless: a remaining file is ignored as soon as it is not locked.
         let _ = fs::remove_file(&self.path);
     }
 }
@@ -119,6 +120,7 @@ fn is_locked(session: &Path) -> bool {
 }
 
 /// Returns the sessions of running commands. Blocks.
+// Harmless: the directory is missing until the first session, and files are deleted at any time.
 fn read_sessions(dir: &Path) -> Vec<Session> {
     let paths = fs::read_dir(dir)
         .into_iter()
@@ -145,6 +147,7 @@ pub async fn watch(dir: PathBuf, stop: CancellationToken, mut on_change: impl Fn
             () = tokio::time::sleep(POLL_INTERVAL), if !known.is_empty() => {}
         }
         let dir = dir.clone();
+        // Harmless: this fails only when the runtime is shutting down.
         if let Ok(sessions) = blocking::run(move || read_sessions(&dir)).await
             && sessions != known
         {
@@ -170,6 +173,7 @@ impl Notices {
     }
 
     /// Logs a line, and shows it on the terminal of `hearth up`.
+    // Harmless: the line is in the log in any case.
     pub fn post(&self, line: &str) {
         tracing::info!("{line}");
         let open = |path| File::options().append(true).open(path).ok();

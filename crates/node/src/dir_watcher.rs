@@ -26,6 +26,7 @@ impl DirWatcher {
         deprecated,
         reason = "sound for an `OwnedFd`; its replacement is not safe Rust"
     )]
+    // Harmless: without inotify, the directory is polled.
     pub fn new(dir: PathBuf, poll_interval: Duration) -> Self {
         let fd = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok();
         Self {

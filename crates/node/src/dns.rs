@@ -19,9 +19,10 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use tracing::debug;
+use tracing::{debug, info, warn};
 
 use crate::own_ports::PortMarker;
+use crate::telemetry::admit_log_line;
 
 /// The port of name servers.
 pub const PORT: u16 = 53;
@@ -68,6 +69,7 @@ impl Resolution {
 /// Returns the name servers in the text of a `resolv.conf`.
 pub fn name_servers(resolv_conf: &str) -> impl Iterator<Item = IpAddr> + '_ {
     let lines = resolv_conf.lines();
+    // Harmless: an address that does not parse is skipped, as glibc does.
     lines.filter_map(|line| line.trim().strip_prefix("nameserver")?.trim().parse().ok())
 }
 
@@ -83,7 +85,10 @@ pub struct Upstream {
 impl Upstream {
     /// Returns this machine's name servers. Blocks briefly.
     pub fn system() -> Self {
-        let text = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+        let text = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_else(|error| {
+            info!(%error, "cannot read /etc/resolv.conf, so only the cluster's names resolve");
+            String::new()
+        });
         Self {
             servers: name_servers(&text).map(|ip| (ip, PORT).into()).collect(),
             namespace: None,
@@ -184,6 +189,7 @@ impl DnsServer {
 
     /// Serves queries until the future is dropped. `resolve` gets each name in lower case and
     /// without a trailing dot.
+    // Harmless: a read fails after a spurious wake-up, and a client that gets no response retries.
     pub async fn serve(&self, resolve: &(dyn Fn(&str) -> Resolution + Sync)) {
         let mut forwarded: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
         let mut connections: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
@@ -214,7 +220,12 @@ impl DnsServer {
                     Ok((stream, _)) => connections.push(Box::pin(async move {
                         let _ = timeout(CONNECTION_TIMEOUT, self.serve_stream(stream, resolve)).await;
                     })),
-                    Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
+                    Err(error) => {
+                        if let Some(suppressed) = admit_log_line("DNS accept") {
+                            warn!(%error, suppressed, "a DNS connection could not be accepted");
+                        }
+                        tokio::time::sleep(ACCEPT_BACKOFF).await;
+                    }
                 },
             }
         }
@@ -247,6 +258,7 @@ impl DnsServer {
             }
             response.metadata.response_code = ResponseCode::ServFail;
         }
+        // Harmless: the message is built from a parsed query, and without a response the client retries.
         response.to_vec().ok()
     }
 }
@@ -256,6 +268,7 @@ fn local_response(
     request: &[u8],
     resolve: &dyn Fn(&str) -> Resolution,
 ) -> Option<(Message, Resolution)> {
+    // Harmless: a malformed datagram gets no response, and any client can send one.
     let request = Message::from_vec(request).ok()?;
     if request.metadata.message_type != MessageType::Query {
         return None;

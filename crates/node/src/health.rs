@@ -110,8 +110,7 @@ impl Health {
     pub async fn failed(&self) -> String {
         let mut failure = self.failure.subscribe();
         let failed = failure.wait_for(Option::is_some).await;
-        // The default is never used: `self` holds the sender, so the wait returns only once a
-        // failure is set.
+        // Harmless: `self` holds the sender, so the wait returns only once a failure is set.
         failed
             .ok()
             .and_then(|reason| reason.clone())

@@ -55,6 +55,7 @@ pub(crate) fn inherited(
     variables.filter_map(|(name, value)| {
         if name == "PATH" {
             let dirs = std::env::split_paths(&value).filter(|dir| dir.is_absolute());
+            // Harmless: `join_paths` rejects only a separator, which `split_paths` has removed.
             let path = std::env::join_paths(dirs).ok()?;
             return (!path.is_empty()).then_some((name, path));
         }
@@ -88,6 +89,7 @@ impl Installer {
         let installer = Self { home, id };
         if let Some(own) = std::env::var_os("HOME").filter(|home| Path::new(home).is_absolute()) {
             for name in MIRROR_FILES {
+                // Harmless: most of these files do not exist, and one that this user cannot read is not in use.
                 if let Ok(content) = fs::read(Path::new(&own).join(name)) {
                     installer.write(name, &content)?;
                 }

@@ -69,6 +69,7 @@ impl ListenError {
 /// Reads `host:port`. A name is resolved, and its first address is used. This function blocks on
 /// DNS, so call it only at the start of a process.
 pub fn parse_addr(text: &str) -> Result<SocketAddr, ListenError> {
+    // Harmless: the error names the address and shows the right form.
     text.to_socket_addrs()
         .ok()
         .and_then(|mut addrs| addrs.next())

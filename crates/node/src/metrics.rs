@@ -120,6 +120,7 @@ struct ProcessSample {
 }
 
 impl ProcessSample {
+    // Harmless: without /proc, only the metrics of the process are absent.
     fn read() -> Option<Self> {
         let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
         let system = std::fs::read_to_string("/proc/stat").ok()?;

@@ -27,6 +27,7 @@ impl PortMarker {
     /// Marks a port. If all its names are in use, the port is marked already.
     pub fn new(port: u16) -> Self {
         Self {
+            // Harmless: a name that is in use means that another marker has it.
             _socket: names(port).find_map(|name| UnixDatagram::bind_addr(&name).ok()),
         }
     }
@@ -34,6 +35,7 @@ impl PortMarker {
 
 /// Whether a process on this machine has marked a port. A failed check counts as a marker.
 pub fn is_marked(port: u16) -> bool {
+    // Harmless: the port counts as marked, which denies access to it.
     let Ok(socket) = UnixDatagram::unbound() else {
         return true;
     };

@@ -131,6 +131,7 @@ impl Shutdown {
         // holds no resources.
         tokio::spawn(async move {
             for count in 0_u8.. {
+                // Harmless: `recv` returns no error.
                 tokio::select! {
                     _ = interrupt.recv() => {}
                     _ = terminate.recv() => {}

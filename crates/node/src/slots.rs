@@ -52,7 +52,7 @@ impl State {
             account.held += 1;
             account.turn = self.sequence;
             if let Some((_, waiter)) = account.waiting.pop_first() {
-                // If the request was cancelled just now, dropping its `Slot` frees the slot.
+                // Harmless: if the request was cancelled just now, dropping its `Slot` frees the slot.
                 let _ = waiter.send(());
             }
         }
@@ -76,7 +76,7 @@ impl Slots {
     /// Waits for a slot. Dropping the future cancels the request.
     pub async fn acquire(&self, account: &str) -> Slot {
         let (slot, granted) = self.request(account);
-        // This cannot fail, because only a grant or the drop of `slot` removes the sender.
+        // Harmless: this cannot fail, because only a grant or the drop of `slot` removes the sender.
         let _ = granted.await;
         slot
     }

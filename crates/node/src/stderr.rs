@@ -64,7 +64,7 @@ impl LogLineQueue {
     fn write_to(&self, mut sink: impl Write, on_dropped: &impl Fn(u64)) {
         loop {
             let (lines, dropped) = self.take();
-            // If standard error is closed, there is no other place for the lines.
+            // Harmless: if standard error is closed, the failure cannot be reported anywhere.
             let _ = sink.write_all(&lines).and_then(|()| sink.flush());
             if dropped > 0 {
                 on_dropped(dropped);

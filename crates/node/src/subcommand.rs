@@ -42,9 +42,10 @@ pub async fn run(
         unreachable!("both are piped");
     };
     let show = async {
-        let mut lines = BufReader::new(output).lines();
-        while let Ok(Some(line)) = lines.next_line().await {
-            progress(&line);
+        let mut lines = BufReader::new(output).split(b'\n');
+        // Harmless: the lines only show progress, and the exit status decides the result.
+        while let Ok(Some(line)) = lines.next_segment().await {
+            progress(&String::from_utf8_lossy(&line));
         }
     };
     let mut message = Vec::new();

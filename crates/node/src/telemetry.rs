@@ -151,8 +151,7 @@ pub struct TelemetryGuard {
 impl TelemetryGuard {
     /// Flushes without blocking the runtime. At the end of `main`, dropping the guard is enough.
     pub async fn shutdown(self) {
-        // The join fails only if the flush panicked. The error is ignored, because nothing can be
-        // logged any more.
+        // Harmless: the join fails only if the flush panicked, and nothing can be logged any more.
         let _ = tokio::task::spawn_blocking(move || drop(self)).await;
     }
 }
@@ -160,7 +159,7 @@ impl TelemetryGuard {
 impl Drop for TelemetryGuard {
     fn drop(&mut self) {
         if let Some(provider) = self.provider.take() {
-            // A collector that cannot be reached at exit must not make the shutdown fail.
+            // Harmless: a collector that cannot be reached at exit must not make the shutdown fail.
             let _ = provider.shutdown_with_timeout(EXPORT_TIMEOUT);
         }
         flush_log();
@@ -316,7 +315,7 @@ where
         .with_target(false)
         .with_ansi(false)
         .with_writer(writer)
-        .with_filter(alarming.unwrap_or_default())
+        .with_filter(alarming.expect("the filter is a valid constant"))
 }
 
 #[cfg(test)]

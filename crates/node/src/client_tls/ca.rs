@@ -72,6 +72,7 @@ impl EndpointCa {
     ///
     /// # Errors
     /// A host is not a valid name for a certificate.
+    // Harmless: an invalid candidate is skipped, a host may be a name, and a key error is returned.
     pub fn derive(secret: &str, hosts: &[String]) -> Result<Self, rcgen::Error> {
         let candidate = |number| {
             let private = derived(secret, "", &format!("endpoint CA {number}"));

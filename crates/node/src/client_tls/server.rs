@@ -18,13 +18,14 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 use webpki::EndEntityCert;
 
 use super::{EndpointCa, HANDSHAKE, RELAY_MARKER};
 use crate::blocking;
 use crate::clock::SharedClock;
 use crate::net::NetStream;
+use crate::telemetry::admit_log_line;
 use crate::tls::{provider, rfc3339};
 
 /// The maximum number of cached server certificates. Clients choose the names.
@@ -149,7 +150,15 @@ impl Certificates {
         {
             return Some(certified);
         }
-        let leaf = self.ca.sign(host, &self.key, now_ms).ok()?;
+        let leaf = match self.ca.sign(host, &self.key, now_ms) {
+            Ok(leaf) => leaf,
+            Err(error) => {
+                if let Some(suppressed) = admit_log_line("client certificate") {
+                    warn!(%error, host, suppressed, "cannot issue a certificate for a host name");
+                }
+                return None;
+            }
+        };
         let certified = Arc::new(CertifiedKey::new(vec![leaf], Arc::clone(&self.signer)));
         self.cache.insert(name, (Arc::clone(&certified), now_ms));
         Some(certified)
@@ -310,6 +319,7 @@ impl ServerTls {
                     error!(%error, "the certificate for clients cannot be loaded; the previous one stays in use");
                     last_error = Some(error);
                 }
+                // Harmless: the same error was logged before, or the runtime is shutting down.
                 Ok(_) | Err(_) => {}
             }
         }

@@ -73,6 +73,7 @@ impl IdentityKey {
             .expect("a number below the curve's order is among the first candidates")
     }
 
+    // Harmless: aws-lc rejects only a number outside the curve, and the caller tries the next.
     fn of(private: &[u8]) -> Option<Self> {
         let key = PrivateKey::from_private_key(&ECDH_P256, private).ok()?;
         let point = key.compute_public_key().ok()?;
@@ -97,6 +98,7 @@ impl IdentityKey {
 
     /// Returns a signed JSON Web Token (RFC 7519) with these claims, or `None` if the claims cannot
     /// be written as JSON.
+    // Harmless: callers turn `None` into an error, and the causes may quote claims.
     pub fn sign(&self, claims: &impl Serialize) -> Option<String> {
         let header = JwtHeader {
             alg: IDENTITY_ALGORITHM,

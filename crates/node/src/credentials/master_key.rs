@@ -148,6 +148,7 @@ impl KeyRing {
     pub const NAME: &'static str = "current";
 
     /// Decrypts the ring with the current master key, or with a former one that has a slot.
+    // Harmless: callers treat `None` as a wrong key, and the parser's text may quote keys.
     pub fn decrypt(&self, key: &MasterKey) -> Option<KeySet> {
         let vault = key.vault();
         let content = vault.open(CONTENT, &self.content).or_else(|| {

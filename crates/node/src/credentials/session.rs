@@ -158,6 +158,7 @@ impl Session {
             secret: new_secret(random),
         };
         let access_key_id = new_key_id("ASIA", random);
+        // Harmless: a session has only strings and numbers, and callers fail on `None`.
         let plain = serde_json::to_vec(&session).ok()?;
         let token = vault.encrypt(&purpose(&access_key_id), &plain, random)?;
         Some(TemporaryCredentials {
@@ -171,6 +172,7 @@ impl Session {
     /// Decrypts a session token and returns its session, even if the session has expired.
     pub fn open(access_key_id: &str, token: &str, vault: &Vault) -> Option<Self> {
         let plain = vault.open(&purpose(access_key_id), token)?;
+        // Harmless: the caller rejects the token, and the parser's text may quote its secret.
         serde_json::from_slice(&plain).ok()
     }
 

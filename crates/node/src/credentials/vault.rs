@@ -61,6 +61,7 @@ impl Vault {
     }
 
     /// Decrypts a value that one of the keys encrypted for this purpose.
+    // Harmless: the cipher's errors have no details, and `None` rejects the value.
     pub fn open(&self, purpose: &str, encrypted: &str) -> Option<Vec<u8>> {
         let whole = URL_SAFE_NO_PAD.decode(encrypted).ok()?;
         let (id, rest) = whole.split_at_checked(KEY_ID_BYTES)?;
@@ -85,6 +86,7 @@ impl VaultKey {
         let mut encrypted = plain.to_vec();
         let aad = Aad::from(purpose.as_bytes());
         let once = Nonce::assume_unique_for_key(nonce);
+        // Harmless: the cipher's error has no details, and callers fail on `None`.
         self.key
             .seal_in_place_append_tag(once, aad, &mut encrypted)
             .ok()?;

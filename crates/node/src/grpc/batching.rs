@@ -40,6 +40,7 @@ impl<S: Stream<Item: Unpin> + Unpin> Stream for BatchingStream<S> {
             Poll::Ready(Some(first)) if was_empty => {
                 self.held = Some(first);
                 // This poll asks tokio to wake the task after all other ready tasks.
+                // Harmless: the result is `Pending`, not an error.
                 let _ = pin!(tokio::task::yield_now()).poll(cx);
                 Poll::Pending
             }

@@ -69,7 +69,7 @@ impl ClusterIdentity {
         match self.id.get_or_init(|| value) {
             known if known == id => Ok(()),
             known => Err(ClusterIdError::Other {
-                known: known.to_str().unwrap_or_default().to_owned(),
+                known: String::from_utf8_lossy(known.as_bytes()).into_owned(),
                 received: id.to_owned(),
             }),
         }

@@ -30,8 +30,7 @@ pub fn set_parent(span: &Span, traceparent: &str) {
     }
     let context = remote_context(traceparent);
     if context.span().span_context().is_valid() {
-        // This fails if the span has started or traces are off. Then the trace is split here, and
-        // nothing else is lost.
+        // Harmless: if the span has started or traces are off, the trace is only split here.
         let _ = span.set_parent(context);
     }
 }

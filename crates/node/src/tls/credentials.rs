@@ -350,6 +350,7 @@ fn name_of(parsed: &X509Certificate<'_>) -> Result<NodeName, CredentialsError> {
 
 /// Returns the public key of a certificate, DER.
 pub(super) fn public_key(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
+    // Harmless: `None` matches no key, so callers reject the certificate.
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     Some(parsed.public_key().raw.to_vec())
 }

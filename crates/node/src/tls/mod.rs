@@ -60,6 +60,7 @@ pub use verify::{Trust, Verifier};
 use crate::clock::SharedClock;
 use crate::metrics::Metrics;
 use crate::net::SharedNet;
+use crate::telemetry::admit_log_line;
 
 /// The reason why a node cannot speak TLS.
 #[derive(Debug, thiserror::Error)]
@@ -139,6 +140,7 @@ struct LoadedCredentials {
 type FileStamps = [Option<(u64, SystemTime)>; 3];
 
 impl TlsFiles {
+    // Harmless: the stamp only triggers a reload, which reports a file that cannot be read.
     fn stamp(&self) -> FileStamps {
         [&self.ca, &self.cert, &self.key].map(|path| {
             let metadata = std::fs::metadata(path).ok()?;
@@ -260,6 +262,7 @@ impl Tls {
             }
             let (inner, reloading) = (Arc::clone(&inner), tokio::runtime::Handle::current());
             // Reload on a blocking thread, because even small local files can be slow to read.
+            // Harmless: this fails only at shutdown, or after a panic that has been logged.
             drop(reloading.spawn_blocking(move || inner.reload()).await);
         }
     }
@@ -273,16 +276,42 @@ impl Tls {
 }
 
 impl TlsInner {
-    /// Reads the revoked names. If the file cannot be read, the previous ones stay revoked.
+    /// Reads the revoked names. If the file is unreadable or damaged, the previous ones stay revoked.
     fn load_revoked(&self) {
-        if let Some(files) = &self.files
-            && let Ok(text) = std::fs::read_to_string(files.revoked())
-        {
-            let names = text
-                .lines()
-                .filter_map(|line| line.parse::<NodeName>().ok());
-            self.revoked.store(Arc::new(names.collect()));
+        let Some(path) = self.files.as_ref().map(TlsFiles::revoked) else {
+            return;
+        };
+        let report = |error: &dyn std::fmt::Display| {
+            if let Some(suppressed) = admit_log_line("revoked names") {
+                let file = path.display();
+                warn!(%file, %error, suppressed, "cannot read the list of revoked certificates");
+            }
+        };
+        let text = match std::fs::read_to_string(&path) {
+            Ok(text) => text,
+            Err(error) => {
+                if error.kind() != std::io::ErrorKind::NotFound {
+                    report(&error);
+                }
+                return;
+            }
+        };
+        let (mut names, mut is_damaged) = (BTreeSet::new(), false);
+        for line in text.lines() {
+            match line.parse::<NodeName>() {
+                Ok(name) => {
+                    names.insert(name);
+                }
+                Err(error) => {
+                    report(&error);
+                    is_damaged = true;
+                }
+            }
         }
+        if is_damaged {
+            names.extend(self.revoked.load().iter().cloned());
+        }
+        self.revoked.store(Arc::new(names));
     }
 
     fn reload(&self) {
@@ -527,6 +556,12 @@ mod tests {
         tls.reload();
         assert!(!is_served(NodeRole::Gateway).await);
         assert!(is_served(NodeRole::Operator).await);
+
+        // A damaged list adds its valid names, and undoes no revocation.
+        std::fs::write(files.revoked(), "hearth://c/gate\nhearth://c/operator/1").unwrap();
+        tls.reload();
+        assert!(!is_served(NodeRole::Gateway).await);
+        assert!(!is_served(NodeRole::Operator).await);
     }
 
     #[tokio::test]

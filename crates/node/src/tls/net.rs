@@ -261,6 +261,7 @@ struct TlsListener {
 
 #[async_trait]
 impl NetListener for TlsListener {
+    // Harmless: `handshake` logs its rejections; a slow or evicted caller is only disconnected.
     async fn accept(&mut self) -> io::Result<NetStream> {
         loop {
             let has_place = self.callers.has_capacity();
@@ -321,6 +322,7 @@ async fn handshake(
     let config = Arc::clone(joining.unwrap_or(&now.configs.server));
     match start.into_stream(config).into_fallible().await {
         Ok(stream) if is_joining => {
+            // Harmless: the semaphore is never closed.
             let place = guests.acquire_owned().await.ok()?;
             Some(joining_connection(stream, addr, place, GUEST_LIMIT))
         }
@@ -332,6 +334,7 @@ async fn handshake(
             if tls.name.role == NodeRole::Controller {
                 return Some(stream);
             }
+            // Harmless: this fails only for a revoked caller, whose connection must be closed.
             stream.until_revoked(RevocationCheck(Arc::clone(tls))).ok()
         }
         Err((error, stream)) => {
@@ -345,13 +348,14 @@ async fn handshake(
 /// Returns the node at the other end of a connection.
 fn proven_identity(connection: &rustls::CommonState) -> Option<Caller> {
     let certificate = connection.peer_certificates()?.first()?;
-    // The verifier has already parsed this certificate.
+    // Harmless: the verifier has already parsed this certificate.
     let (name, _) = name_and_validity(certificate).ok()?;
     Some(Caller::Node(Arc::new(name)))
 }
 
 /// Reads and discards a rejected caller's remaining data before the connection is closed. Closing
 /// earlier could make the caller lose the TLS alert.
+// Harmless: the caller is already rejected, and its connection is closed in any case.
 async fn linger(mut stream: NetStream) {
     let mut scrap = [0u8; 1024];
     let reading = async {

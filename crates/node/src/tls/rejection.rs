@@ -50,6 +50,7 @@ pub enum CertificateRejection {
 }
 
 /// Returns Unix milliseconds as a time of RFC 3339.
+// Harmless: a time outside the calendar is shown in seconds.
 pub fn rfc3339(unix_ms: u64) -> String {
     let seconds = i64::try_from(unix_ms / 1000).unwrap_or(i64::MAX);
     OffsetDateTime::from_unix_timestamp(seconds)
