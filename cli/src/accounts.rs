@@ -10,7 +10,7 @@ use hearth_node::config::{HumanSize, UnitError};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::aws_client::AwsClient;
+use crate::aws_client::{AwsClient, json_body};
 use crate::connection::Trust;
 use crate::show;
 
@@ -171,7 +171,7 @@ impl AccountsClient {
             ("x-amz-target", &target),
         ];
         let (status, body) = self.0.post(service, &headers, input.to_string()).await?;
-        let output: Value = serde_json::from_str(&body).unwrap_or_default();
+        let output = json_body(status, &body)?;
         let message = output["Message"]
             .as_str()
             .or_else(|| output["message"].as_str());
@@ -298,6 +298,7 @@ impl AccountsClient {
     }
 }
 
+// Harmless: writing to a `String` cannot fail.
 fn table(accounts: &[Account]) -> String {
     let width = accounts
         .iter()

@@ -7,6 +7,7 @@ use hearth_aws_protocol::sigv4::{self, SecretKey, Signer};
 use hearth_node::NodeEnv;
 use http::header::HOST;
 use http::{Method, Request, StatusCode};
+use serde_json::Value;
 use time::OffsetDateTime;
 
 use crate::connection::{GatewayConnection, Trust};
@@ -124,5 +125,33 @@ impl AwsClient {
         let response = response.with_context(|| format!("asking {}", self.url()))?;
         let (status, body) = (response.status(), response.bytes().await?);
         Ok((status, String::from_utf8_lossy(&body).into_owned()))
+    }
+}
+
+/// Parses the JSON body of a response. An empty body, and an error's body that is not JSON, are
+/// `null`.
+pub(crate) fn json_body(status: StatusCode, body: &str) -> anyhow::Result<Value> {
+    let parsed = serde_json::from_str(body);
+    if status.is_success() && !body.is_empty() {
+        return parsed.context("the gateway's response is not valid JSON");
+    }
+    // Harmless: the body is empty, or the caller reports the status.
+    Ok(parsed.unwrap_or(Value::Null))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_successful_response_must_be_json_or_empty() {
+        json_body(StatusCode::OK, "<html>").unwrap_err();
+        assert_eq!(json_body(StatusCode::OK, "7").unwrap(), 7);
+        assert!(json_body(StatusCode::NO_CONTENT, "").unwrap().is_null());
+        assert!(
+            json_body(StatusCode::BAD_GATEWAY, "<html>")
+                .unwrap()
+                .is_null()
+        );
     }
 }

@@ -96,7 +96,7 @@ pub(crate) async fn remove_unless_done<T>(
         Some(signal) = signals.next() => Err(signal),
     };
     if !matches!(outcome, Ok(Ok(_))) {
-        // An incomplete backup must not stay on the disk.
+        // Harmless: the file may not exist yet, and the download's own failure is reported.
         let _ = std::fs::remove_file(temporary);
     }
     // Exit with 128 plus the signal's number, as shells report a process that a signal terminated.
@@ -107,7 +107,7 @@ pub(crate) async fn remove_unless_done<T>(
 /// signal's number. Signals that were already ignored when the process started, as with `nohup`,
 /// are left out.
 fn termination_signals() -> anyhow::Result<FuturesUnordered<impl Future<Output = i32>>> {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let status = crate::read_optional(Path::new("/proc/self/status"))?.unwrap_or_default();
     let signals = FuturesUnordered::new();
     for kind in [
         SignalKind::interrupt(),
@@ -301,15 +301,13 @@ pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     let existed = data_dir.exists();
     let marker = RestoreMarker::create(&data_dir)?;
     let outcome = restore_nodes(&backup, &data_dir, &new, args.addr.is_none()).await;
-    if outcome.is_err() {
-        // The directory was empty, so everything in it is from this restore.
-        for entry in std::fs::read_dir(&data_dir).into_iter().flatten().flatten() {
-            let _ = std::fs::remove_dir_all(entry.path());
-        }
-        let _ = marker.remove();
-        if !existed {
-            let _ = std::fs::remove_dir(&data_dir);
-        }
+    if outcome.is_err()
+        && let Err(error) = undo_restore(&data_dir, &marker, existed)
+    {
+        eprintln!(
+            "warning: delete {} before you restore again: {error:#}",
+            data_dir.display()
+        );
     }
     let restored = outcome?;
     cluster.cluster_id.clone_from(&restored.cluster_id);
@@ -344,6 +342,22 @@ async fn restore_nodes(
         hearth_storage::backup::move_to_embedded(&storage_dir, data_dir)?;
     }
     backup.restore_controller(new).await
+}
+
+/// Deletes what a failed restore has written into a directory that was empty. The marker stays
+/// unless the nodes' data is gone, so that no node starts with a part of it.
+fn undo_restore(dir: &Path, marker: &RestoreMarker, existed: bool) -> anyhow::Result<()> {
+    for entry in std::fs::read_dir(dir)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            std::fs::remove_dir_all(entry.path())?;
+        }
+    }
+    marker.remove()?;
+    if !existed {
+        std::fs::remove_dir(dir)?;
+    }
+    Ok(())
 }
 
 /// Rejects a controller address that other machines cannot connect to. The address is stored in the
@@ -452,7 +466,7 @@ impl Progress {
                 self.reported_ms = now;
                 let mib = |bytes: u64| bytes / (1024 * 1024);
                 let (what, done, total) = (self.what, mib(done), mib(total));
-                // Ignore a write error, because the terminal may have been closed.
+                // Harmless: the terminal may have been closed, and the work must continue.
                 let _ = match total {
                     0 => writeln!(std::io::stderr(), "{what} {done} MiB"),
                     _ => writeln!(std::io::stderr(), "{what} {done} of {total} MiB"),

@@ -14,7 +14,7 @@ use hearth_node::grpc::{ChannelOptions, ClusterChannel, ClusterIdentity, channel
 use hearth_node::tls::{NodeRole, Tls, TlsOptions};
 use hearth_proto::internal::v1 as pb;
 use pb::keys_client::KeysClient;
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::trust::add_remembered_controllers;
 
@@ -64,6 +64,7 @@ impl StartingNode<'_> {
                         reason = error.to_string();
                         warn!("waiting for a controller to get the cluster key: {reason}");
                     }
+                    // Harmless: the same reason was logged before.
                     Err(_) => {}
                 }
                 tokio::time::sleep(RETRY_PAUSE).await;
@@ -94,6 +95,7 @@ async fn first_cluster_key(channels: &[ClusterChannel]) -> anyhow::Result<Cluste
 
 /// Parses a cluster key. The error omits its cause, which could quote the key.
 fn parse(json: &[u8]) -> anyhow::Result<ClusterKey> {
+    // Harmless: the caller gets an error, without the parser's text.
     let key = serde_json::from_slice::<ClusterKey>(json).ok();
     key.context("the cluster key cannot be read")
 }
@@ -103,7 +105,7 @@ pub(crate) async fn for_gateway(
     options: &hearth_gateway::Options,
     is_supervised: bool,
 ) -> anyhow::Result<ClusterKey> {
-    if is_supervised && let Ok(json) = std::env::var(CLUSTER_KEY_VAR) {
+    if is_supervised && let Some(json) = crate::variable(CLUSTER_KEY_VAR) {
         return parse(json.as_bytes());
     }
     let node = StartingNode {
@@ -154,15 +156,22 @@ pub(crate) async fn catch_up(options: &hearth_controller::Options) -> anyhow::Re
         id: options.node_id,
         controllers: &controllers,
     };
-    for channel in node.channels()? {
-        let mut client = KeysClient::new(channel);
-        let call = client.get_key_ring(pb::GetKeyRingRequest {});
-        if let Ok(reply) = Box::pin(with_deadline(call, REQUEST_DEADLINE)).await
-            && let Ok(ring) = serde_json::from_slice::<KeyRing>(&reply.get_ref().ring)
-            && ring.decrypt(master).is_some()
-        {
-            return keys::write_ring(dir, &ring).context("storing the key ring");
+    for (addr, channel) in controllers.iter().zip(node.channels()?) {
+        match Box::pin(fetch_key_ring(channel)).await {
+            Ok(ring) if ring.decrypt(master).is_some() => {
+                return keys::write_ring(dir, &ring).context("storing the key ring");
+            }
+            Ok(_) => info!("the master key does not decrypt the key ring of controller {addr}"),
+            Err(error) => info!("cannot get the key ring of controller {addr}: {error:#}"),
         }
     }
     Ok(())
+}
+
+async fn fetch_key_ring(channel: ClusterChannel) -> anyhow::Result<KeyRing> {
+    let mut client = KeysClient::new(channel);
+    let call = client.get_key_ring(pb::GetKeyRingRequest {});
+    let reply = with_deadline(call, REQUEST_DEADLINE).await;
+    let reply = reply.map_err(|status| anyhow!("{}", status.message()))?;
+    serde_json::from_slice(&reply.get_ref().ring).context("the key ring is damaged")
 }

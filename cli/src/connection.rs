@@ -44,7 +44,7 @@ impl Trust {
             std::fs::read_to_string(file).with_context(|| format!("reading {}", file.display()))
         };
         let bundle = file.map(read).transpose()?.unwrap_or_default();
-        // A command that names its gateway also works with a damaged context.
+        // Harmless: a command that names its gateway must work with a damaged context.
         let context = ClusterContext::find().ok().flatten();
         let stored = context.and_then(|context| context.client_ca());
         let stored = stored.unwrap_or_default();
@@ -54,6 +54,7 @@ impl Trust {
     /// Returns the CA in a data directory of `hearth up`, or else the configured ones.
     pub(crate) fn of_data_dir(dir: &Path) -> anyhow::Result<Self> {
         let stored = std::fs::read_to_string(dir.join(CA_FILE));
+        // Harmless: without that CA, the gateway is verified with the configured ones.
         stored.map_or_else(|_| Self::configured(), |ca| Ok(Self::Cluster(ca)))
     }
 }

@@ -174,6 +174,7 @@ impl ClusterContext {
     }
 
     /// Returns the CA of the gateways' certificates for clients, as PEM. This needs no root.
+    // Harmless: only root on a gateway's machine can read that copy; others use the settings.
     pub(crate) fn client_ca(&self) -> Option<String> {
         match self {
             Self::Imported(_, addresses) => addresses.client_ca.clone(),
@@ -212,6 +213,7 @@ impl ClusterContext {
     /// Returns the root credentials, if this machine has them and this user may read them.
     pub(crate) fn root_credentials(&self) -> Option<credentials::Credentials> {
         let Self::Local(..) = self else { return None };
+        // Harmless: the file exists only on some machines, and only root may read it.
         let text = std::fs::read_to_string(config_path(SECRETS_FILE)).ok()?;
         let value = |name| {
             let mut pairs = text.lines().filter_map(|line| line.split_once('='));
@@ -249,6 +251,7 @@ impl ClusterContext {
 
 /// Returns the root credentials of this machine's cluster, if `gateway` is its gateway.
 pub(crate) fn root_credentials_for(gateway: &str) -> Option<credentials::Credentials> {
+    // Harmless: the caller reports that there are no credentials.
     let context = ClusterContext::local().ok()??;
     let is_own = context.gateways().iter().any(|own| own == gateway);
     context.root_credentials().filter(|_| is_own)
@@ -372,6 +375,7 @@ fn import(file: &Path) -> anyhow::Result<String> {
     std::fs::File::open(path)
         .and_then(|file| file.take(IMPORT_MAX_BYTES).read_to_string(&mut text))
         .with_context(|| format!("reading {}", file.display()))?;
+    // Harmless: the next line fails without the parser's text, which may quote the private key.
     let exported: Option<ExportedContext> = toml::from_str(&text).ok();
     let exported = exported.context("that is not the output of `hearth context export`")?;
     let bundle = CaBundle::parse(file, &exported.ca)?;

@@ -8,6 +8,8 @@ use hearth_node::NodeEnv;
 use hearth_node::data_dir::write_atomic;
 use serde::{Deserialize, Serialize};
 
+use crate::{read_optional, variable};
+
 /// The environment variable with the access key id.
 pub(crate) const ACCESS_KEY_VAR: &str = "HEARTH_ACCESS_KEY_ID";
 /// The environment variable with the secret access key.
@@ -41,8 +43,7 @@ impl std::fmt::Debug for Credentials {
 
 /// Returns the key pair from the environment, or `None` if neither variable is set.
 pub(crate) fn from_env() -> anyhow::Result<Option<Credentials>> {
-    let var = |name| std::env::var(name).ok().filter(|v| !v.is_empty());
-    match (var(ACCESS_KEY_VAR), var(SECRET_VAR)) {
+    match (variable(ACCESS_KEY_VAR), variable(SECRET_VAR)) {
         (Some(access_key_id), Some(secret_access_key)) => Ok(Some(Credentials {
             access_key_id,
             secret_access_key,
@@ -58,17 +59,12 @@ pub(crate) fn load_or_create(file: &Path, node_env: &NodeEnv) -> anyhow::Result<
     if let Some(credentials) = from_env()? {
         return Ok(credentials);
     }
-    match std::fs::read(file) {
-        Ok(bytes) => {
-            serde_json::from_slice(&bytes).with_context(|| format!("reading {}", file.display()))
-        }
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            let credentials = generate(node_env);
-            save(file, &credentials)?;
-            Ok(credentials)
-        }
-        Err(error) => Err(error).with_context(|| format!("reading {}", file.display())),
+    if let Some(credentials) = stored(file)? {
+        return Ok(credentials);
     }
+    let credentials = generate(node_env);
+    save(file, &credentials)?;
+    Ok(credentials)
 }
 
 pub(crate) fn save(file: &Path, credentials: &Credentials) -> anyhow::Result<()> {
@@ -77,9 +73,11 @@ pub(crate) fn save(file: &Path, credentials: &Credentials) -> anyhow::Result<()>
 }
 
 /// Returns the key pair that is stored in a credentials file, if there is one.
-pub(crate) fn stored(file: &Path) -> Option<Credentials> {
-    let bytes = std::fs::read(file).ok()?;
-    serde_json::from_slice(&bytes).ok()
+pub(crate) fn stored(file: &Path) -> anyhow::Result<Option<Credentials>> {
+    let parsed = read_optional(file)?.map(|text| serde_json::from_str(&text));
+    parsed
+        .transpose()
+        .with_context(|| format!("reading {}", file.display()))
 }
 
 /// Generates a key pair with the lengths of AWS's: 20 and 40 characters.
@@ -99,4 +97,18 @@ fn drawn(node_env: &NodeEnv, alphabet: &[u8], count: usize) -> String {
             char::from(alphabet[usize::try_from(draw).expect("an index into a short alphabet")])
         })
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_credentials_file_is_an_error() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("credentials.json");
+        assert!(stored(&file).unwrap().is_none());
+        std::fs::write(&file, "{").unwrap();
+        assert!(stored(&file).is_err());
+    }
 }

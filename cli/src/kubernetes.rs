@@ -117,7 +117,7 @@ impl KubernetesApi {
             StatusCode::CREATED => println!("Secret {name}: created"),
             StatusCode::CONFLICT => println!("Secret {name}: exists, left as it is"),
             status => {
-                let text = response.text().await.unwrap_or_default();
+                let text = response.text().await.unwrap_or_else(|e| e.to_string());
                 bail!(
                     "the API server does not create the Secret {name}: {status}: {}",
                     reason(&text)
@@ -141,6 +141,7 @@ fn secrets_url(host: &str, port: &str, namespace: &str) -> String {
 
 /// Returns the API server's reason for a rejection: the `message` of a `Status`.
 fn reason(body: &str) -> String {
+    // Harmless: a body that is not JSON is shown as it is.
     let status: Option<Value> = serde_json::from_str(body).ok();
     let message = status.and_then(|status| Some(status.get("message")?.as_str()?.to_owned()));
     message.unwrap_or_else(|| body.chars().take(200).collect())

@@ -87,11 +87,11 @@ fn read_archive(file: &Path) -> anyhow::Result<Vec<u8>> {
 
 async fn import(args: ImportArgs) -> anyhow::Result<()> {
     let (arn, store) = (&args.arn, OperatorStore::connect(&args.at).await?);
-    let plan = crate::up::read_cluster(&args.at.up_dir().join("cluster.json"))
-        .ok()
-        .flatten();
     let is_local = args.at.controller.is_none() && args.at.context()?.is_none();
-    if let Some(plan) = plan.filter(|plan| is_local && plan.region != arn.region) {
+    if is_local
+        && let Some(plan) = crate::up::read_cluster(&args.at.up_dir().join("cluster.json"))?
+        && plan.region != arn.region
+    {
         bail!(
             "functions use only layers of their own region, and this cluster's is {}",
             plan.region

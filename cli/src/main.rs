@@ -39,8 +39,10 @@ mod usage;
 
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::ExitCode;
 
+use anyhow::Context as _;
 use clap::Parser as _;
 
 use crate::cli::{Cli, Command};
@@ -164,9 +166,36 @@ fn show(mut out: impl Write, text: &str) -> io::Result<()> {
     }
 }
 
+/// Returns an environment variable, unless it is missing or empty.
+fn variable(name: &str) -> Option<String> {
+    // Harmless: the values are keys, URLs and options, so one that is not UTF-8 is unusable.
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Returns the text of a file, or `None` if the file does not exist.
+fn read_optional(path: &Path) -> anyhow::Result<Option<String>> {
+    match std::fs::read_to_string(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read
+            .map(Some)
+            .with_context(|| format!("reading {}", path.display())),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_missing_file_is_absent() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("file");
+        assert_eq!(read_optional(&file).unwrap(), None);
+        std::fs::write(&file, "text").unwrap();
+        assert_eq!(read_optional(&file).unwrap().as_deref(), Some("text"));
+        std::fs::write(&file, [0xff]).unwrap();
+        read_optional(&file).unwrap_err();
+    }
 
     #[test]
     fn a_reader_that_has_enough_is_no_error_and_a_full_disk_is() {

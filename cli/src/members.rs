@@ -108,6 +108,7 @@ pub(crate) async fn add(
         None
     };
     let done = tokio::time::timeout(ADD_LIMIT, requesting).await;
+    // Harmless: the timeout becomes the error below.
     done.ok().flatten().unwrap_or_else(|| {
         bail!(
             "controller {} does not vote yet. What was begun goes on without this command: \

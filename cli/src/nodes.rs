@@ -65,6 +65,7 @@ pub(crate) async fn drain(args: DrainArgs) -> anyhow::Result<()> {
                 controller: Some(other.addr.clone()),
                 ..args.at.clone()
             };
+            // Harmless: the same controller is polled again, and `wait` gets its error.
             if let Ok((_, found)) = find(&at).await {
                 channel = found;
             }

@@ -198,6 +198,7 @@ pub(crate) async fn unless_stopped<T>(
     stop: impl Future,
     starting: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<Option<T>> {
+    // Harmless: the output of `stop` is a signal, not an error.
     tokio::select! {
         // Poll `stop` first, because it listens for signals only after its first poll, and
         // `starting` may block the thread for a long time.
@@ -348,8 +349,10 @@ pub(crate) async fn start_gateway(
         // gateway still starts if the discovery fails.
         let (listen, controllers) = (options.listen.to_string(), options.controllers.clone());
         let finding = blocking::run(move || reachable_addr(&listen, &controllers));
-        if let Ok(Ok(Ok(Some(own)))) = tokio::time::timeout(OWN_ADDRESS_LIMIT, finding).await {
-            options.advertise = own;
+        let found = async { tokio::time::timeout(OWN_ADDRESS_LIMIT, finding).await?? };
+        match found.await {
+            Ok(own) => options.advertise = own.unwrap_or_default(),
+            Err(error) => info!("this gateway's own address is unknown: {error:#}"),
         }
     }
     hearth_gateway::start(options, node_env).await
@@ -365,6 +368,7 @@ fn reachable_addr(listen: &str, controllers: &[String]) -> anyhow::Result<Option
     if !listen.ip().is_unspecified() || listen.port() == 0 || controllers.is_empty() {
         return Ok(None);
     }
+    // Harmless: a controller without a route is skipped, and it is an error if all are.
     let way_to = |controller: &String| {
         let mut addrs = controller.to_socket_addrs().ok()?;
         let addr = addrs.find(|addr| addr.is_ipv4() || listen.is_ipv6())?;
@@ -470,6 +474,7 @@ async fn stop_requested(tied: bool) -> StopScope {
         error!("signals cannot be received; this node exits");
         return StopScope::Alone;
     };
+    // Harmless: `recv` returns no error.
     let end = tokio::select! {
         _ = terminate.recv() => StopScope::Alone,
         _ = interrupt.recv() => StopScope::WithAll,
@@ -486,16 +491,21 @@ async fn stop_requested(tied: bool) -> StopScope {
 /// Waits for the supervisor to exit. Standard input is a pipe without data, and it closes when the
 /// supervisor exits.
 async fn supervisor_exited() {
-    if let Ok(input) = std::io::stdin().as_fd().try_clone_to_owned() {
-        closed(input).await;
+    match std::io::stdin().as_fd().try_clone_to_owned() {
+        Ok(input) => closed(input).await,
+        Err(error) => error!(%error, "cannot watch the supervisor through standard input"),
     }
 }
 
 /// Waits until the other end of a pipe is closed. This avoids a blocking read on a thread, because
 /// the async runtime would wait for that thread when the process exits.
 async fn closed(pipe: OwnedFd) {
-    let Ok(mut pipe) = pipe::Receiver::from_owned_fd(pipe) else {
-        return;
+    let mut pipe = match pipe::Receiver::from_owned_fd(pipe) {
+        Ok(pipe) => pipe,
+        Err(error) => {
+            error!(%error, "cannot watch the supervisor through standard input");
+            return;
+        }
     };
     let mut byte = [0u8; 1];
     while !matches!(pipe.read(&mut byte).await, Ok(0) | Err(_)) {}

@@ -77,14 +77,21 @@ pub(crate) async fn run(command: RootKeyCommand) -> anyhow::Result<()> {
 /// the key of its backup. Returns `None` if the key was never rotated, or no controller responds.
 pub(crate) async fn refresh(at: &MembersArgs) -> Option<Credentials> {
     let reading = Box::pin(async {
-        let store = OperatorStore::connect(at).await.ok()?;
-        let key = read(&store).await.ok()??;
+        let store = OperatorStore::connect(at).await?;
+        let Some(key) = read(&store).await? else {
+            return Ok(None);
+        };
         if let Err(error) = save_copies(at, &store.cluster_id, &key) {
             tracing::warn!("this machine's copy of the root key is not updated: {error:#}");
         }
-        Some(key)
+        anyhow::Ok(Some(key))
     });
-    tokio::time::timeout(REFRESH_TIMEOUT, reading).await.ok()?
+    let outcome = tokio::time::timeout(REFRESH_TIMEOUT, reading).await;
+    let outcome = outcome.unwrap_or_else(|elapsed| Err(elapsed.into()));
+    outcome.unwrap_or_else(|error| {
+        tracing::info!("cannot check whether the root key was rotated: {error:#}");
+        None
+    })
 }
 
 async fn rotate(store: &OperatorStore) -> anyhow::Result<()> {
@@ -114,7 +121,7 @@ async fn read(store: &OperatorStore) -> anyhow::Result<Option<Credentials>> {
 
 /// Writes the key to the files from which commands read it, if they belong to that cluster.
 fn save_copies(at: &MembersArgs, cluster_id: &str, key: &Credentials) -> anyhow::Result<()> {
-    // A directory that this user cannot read is not one from which commands get credentials.
+    // Harmless: commands get no credentials from a directory whose plan cannot be read.
     let plan = read_cluster(&at.up_dir().join("cluster.json"))
         .ok()
         .flatten();

@@ -83,7 +83,7 @@ impl Servers {
             let mut file: Self = config::load(path)?;
             return Ok(file.gateway.take().map_or(file, |table| *table));
         }
-        let variable = |name| std::env::var(name).unwrap_or_default();
+        let variable = |name: &str| crate::variable(name).unwrap_or_default();
         let (id, secret) = (
             variable("AWS_ACCESS_KEY_ID"),
             variable("AWS_SECRET_ACCESS_KEY"),
@@ -196,6 +196,7 @@ impl Session<'_> {
             };
             let line = format!("{verdict:<8} {service} {}{detail}\n", feature.name);
             show(std::io::stdout(), &line)?;
+            // Harmless: the error was printed above.
             match outcome {
                 // All other features need the connection and the temporary resource.
                 Err(_) if index < features::PREREQUISITES => {

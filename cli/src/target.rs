@@ -43,9 +43,7 @@ impl TargetArgs {
 
     /// Finds the gateway, and asks it for the cluster's names and CA.
     pub(crate) async fn connect(&self) -> anyhow::Result<Target> {
-        let from_env = std::env::var("AWS_ENDPOINT_URL")
-            .ok()
-            .filter(|url| !url.is_empty());
+        let from_env = crate::variable("AWS_ENDPOINT_URL");
         if (&self.endpoint, &self.data_dir, &from_env) == (&None, &None, &None)
             && let Some(context) = ClusterContext::find()?
         {
@@ -103,7 +101,7 @@ impl Target {
                 "only root can read {}: set the variables that `hearth up` prints, and run this again without --data-dir",
                 file.display()
             ),
-            Ok(_) | Err(_) => Ok(credentials::stored(&file)),
+            _ => credentials::stored(&file),
         }
     }
 }

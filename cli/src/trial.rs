@@ -18,10 +18,10 @@ use serde_json::{Value, json};
 use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
 
-use crate::aws_client::AwsClient;
+use crate::aws_client::{AwsClient, json_body};
 use crate::connection::Trust;
 use crate::credentials::{self, Credentials};
-use crate::role;
+use crate::{role, variable};
 
 /// The number of clients that invoke at the same time.
 const CLIENTS: usize = 4;
@@ -103,10 +103,6 @@ pub(crate) async fn run(args: TryArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
-}
-
 /// Returns the root credentials from Hearth's own environment variables, or else from the `AWS_*`
 /// variables that `hearth up` prints. The `AWS_*` variables may hold real AWS keys, so they are
 /// used only if `gateway` is the host of `AWS_ENDPOINT_URL`, for which they were set.
@@ -172,6 +168,7 @@ impl GatewayTarget {
         };
         let clients = futures::future::join_all(std::iter::repeat_with(client).take(CLIENTS));
         let end = async {
+            // Harmless: the time limit and the signal both complete the trial.
             let _ = tokio::time::timeout(time.0, role::stop_signal()).await;
             stopping.cancel();
         };
@@ -185,7 +182,7 @@ impl GatewayTarget {
     async fn call_lambda(&self, method: Method, path: &str, body: String) -> anyhow::Result<Value> {
         let path = format!("/2015-03-31/functions{path}");
         let (status, body) = self.client.lambda(method, &path, body).await?;
-        let output: Value = serde_json::from_str(&body).unwrap_or_default();
+        let output = json_body(status, &body)?;
         if !status.is_success() {
             let message = output["message"]
                 .as_str()
@@ -324,6 +321,7 @@ impl TrialResults {
         let failed: u64 = self.failed.values().sum();
         let mut text = format!("{} invocations, {failed} failed", self.done + failed);
         for (error, times) in &self.failed {
+            // Harmless: writing to a `String` cannot fail.
             let _ = write!(text, "\n{times} times: {error}");
         }
         text

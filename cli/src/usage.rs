@@ -15,7 +15,7 @@ use time::macros::format_description;
 use time::{Date, OffsetDateTime};
 
 use self::table::{Dimension, SortKey};
-use crate::aws_client::AwsClient;
+use crate::aws_client::{AwsClient, json_body};
 use crate::connection::Trust;
 use crate::show;
 
@@ -72,6 +72,7 @@ impl Month {
     fn read(text: &str) -> anyhow::Result<Self> {
         let day = format!("{text}-01");
         let date = Date::parse(&day, format_description!("[year]-[month]-[day]"));
+        // Harmless: the error shows the right form instead of the parser's text.
         let date = date
             .ok()
             .with_context(|| format!("{text} is no month such as 2026-12"))?;
@@ -113,9 +114,11 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-fn number(value: &Value, decimals: u32) -> u128 {
-    let text = value.as_str().unwrap_or_default();
-    decimal::read(text, decimals).unwrap_or_default()
+fn number(value: &Value, decimals: u32) -> anyhow::Result<u128> {
+    let number = value
+        .as_str()
+        .and_then(|text| decimal::read(text, decimals));
+    number.with_context(|| format!("the gateway returned an invalid amount: {value}"))
 }
 
 fn list(value: &Value) -> impl Iterator<Item = &Value> {
@@ -131,7 +134,7 @@ fn type_key(service: &str, usage_type: &str) -> String {
 impl Bill {
     /// Adds the rows of a Cost Explorer response to the bill. The response has one service's usage,
     /// grouped by resource and usage type.
-    fn add(&mut self, service: &str, response: &Value) {
+    fn add(&mut self, service: &str, response: &Value) -> anyhow::Result<()> {
         for result in list(&response["ResultsByTime"]) {
             self.is_estimated |= result["Estimated"] == true;
             let period = &result["TimePeriod"];
@@ -144,9 +147,9 @@ impl Bill {
                     service: service.to_owned(),
                     arn: text(&keys[0]),
                     usage_type: text(&keys[1]),
-                    quantity: number(&quantity["Amount"], decimal::QUANTITY),
+                    quantity: number(&quantity["Amount"], decimal::QUANTITY)?,
                     unit: text(&quantity["Unit"]),
-                    cost: number(&cost["Amount"], decimal::SHOWN),
+                    cost: number(&cost["Amount"], decimal::SHOWN)?,
                     currency: text(&cost["Unit"]),
                 });
             }
@@ -158,9 +161,10 @@ impl Bill {
             } else {
                 type_key(service, &name)
             };
-            let attributes = serde_json::from_value(value["Attributes"].clone());
+            let attributes: Option<_> = serde_json::from_value(value["Attributes"].clone())?;
             self.attributes.insert(key, attributes.unwrap_or_default());
         }
+        Ok(())
     }
 
     /// Returns the price of one unit of a row's usage, as a decimal number.
@@ -203,7 +207,7 @@ impl CostExplorerClient {
             ("x-amz-target", &target),
         ];
         let (status, body) = self.0.post("ce", &headers, input.to_string()).await?;
-        let response: Value = serde_json::from_str(&body).unwrap_or_default();
+        let response = json_body(status, &body)?;
         if !status.is_success() {
             let message = [&response["message"], &response["Message"]]
                 .map(text)
@@ -235,7 +239,7 @@ impl CostExplorerClient {
             });
             loop {
                 let response = self.call("GetCostAndUsage", &input).await?;
-                bill.add(&service, &response);
+                bill.add(&service, &response)?;
                 match &response["NextPageToken"] {
                     Value::String(token) => input["NextPageToken"] = json!(token),
                     _ => break,
@@ -275,6 +279,14 @@ pub(crate) async fn run(args: UsageArgs) -> anyhow::Result<()> {
 mod tests {
     use super::*;
 
+    #[test]
+    fn an_invalid_amount_is_not_shown_as_zero() {
+        assert_eq!(number(&json!("1.5"), 2).unwrap(), 150);
+        for amount in [json!("1,5"), json!("-1"), Value::Null] {
+            number(&amount, 2).unwrap_err();
+        }
+    }
+
     /// Returns a sample bill, built from a Cost Explorer response with the usage of one function.
     pub(super) fn bill() -> Bill {
         let arn = "arn:aws:lambda:eu-west-1:123456789012:function:f";
@@ -292,7 +304,7 @@ mod tests {
             ],
         });
         let mut bill = Bill::default();
-        bill.add("AWS Lambda", &response);
+        bill.add("AWS Lambda", &response).unwrap();
         bill
     }
 

@@ -32,6 +32,7 @@ pub(super) struct Mirror {
 impl Mirror {
     pub(super) fn new(source: PathBuf, copy: PathBuf) -> io::Result<Self> {
         // A killed command leaves its copy.
+        // Harmless: there is usually none, and `create_dir` fails if one remains.
         let _ = fs::remove_dir_all(&copy);
         create_dir(&copy)?;
         Ok(Self {
@@ -88,6 +89,7 @@ impl Mirror {
 
 impl Drop for Mirror {
     fn drop(&mut self) {
+        // Harmless: the next command removes a copy that remains.
         let _ = fs::remove_dir_all(&self.copy);
     }
 }
@@ -102,11 +104,24 @@ fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
     fs::set_permissions(to, Permissions::from_mode(0o755))
 }
 
+// Harmless: `read_link` fails for sockets, pipes and removed links, which are not copied.
 fn scan(root: &Path, dir: &Path, found: &mut BTreeMap<PathBuf, Entry>) -> io::Result<()> {
     // Entries that disappear during the scan are left out.
-    for entry in fs::read_dir(root.join(dir)).into_iter().flatten().flatten() {
-        let (name, Ok(meta)) = (entry.file_name(), entry.metadata()) else {
-            continue;
+    let is_gone = |error: &io::Error| {
+        matches!(
+            error.kind(),
+            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+        )
+    };
+    let entries = match fs::read_dir(root.join(dir)) {
+        Err(error) if is_gone(&error) => return Ok(()),
+        entries => entries?,
+    };
+    for entry in entries {
+        let entry = entry?;
+        let (name, meta) = match entry.metadata() {
+            Err(error) if is_gone(&error) => continue,
+            meta => (entry.file_name(), meta?),
         };
         if found.len() >= ENTRIES_MAX {
             return Err(io::Error::other(format!(

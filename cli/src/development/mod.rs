@@ -220,6 +220,7 @@ fn missing_module<'a>(function: &'a Function, dir: &Path) -> Option<&'a str> {
 }
 
 pub(crate) async fn dev(args: DevArgs) -> anyhow::Result<()> {
+    // Harmless: the next line reports the path as unusable.
     let source = args.dir.canonicalize().ok().filter(|dir| dir.is_dir());
     let source = source.with_context(|| format!("{} is not a directory", args.dir.display()))?;
     let claimed = args.function.claim("dev").await?;
@@ -399,7 +400,7 @@ pub(crate) async fn debug(args: DebugArgs) -> anyhow::Result<()> {
         };
         loop {
             tokio::time::sleep(DEPLOYMENT_INTERVAL).await;
-            // The session outlasts a restart of the cluster, and a function that is deleted and deployed again.
+            // Harmless: the session outlasts a restart of the cluster and a deletion of the function.
             let Ok(ControlReply::Function(function)) =
                 nodes::execute(claimed.channel.clone(), &request).await
             else {

@@ -1,6 +1,6 @@
 //! The support archive. It has only files that are listed here, and never keys or data.
 
-use std::io::{Cursor, Write as _};
+use std::io::{Cursor, ErrorKind, Write as _};
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -27,8 +27,20 @@ pub(super) async fn write(
     machine: Option<&Machine>,
     summary: Option<&ClusterSummary>,
 ) -> anyhow::Result<()> {
-    let read = |path: &Path| std::fs::read_to_string(path).unwrap_or_default();
-    let mut secrets: Vec<String> = read(&config_path(SECRETS_FILE))
+    let read = |path: &Path| std::fs::read_to_string(path).unwrap_or_else(|e| e.to_string());
+    let stored = match std::fs::read_to_string(config_path(SECRETS_FILE)) {
+        // Only some machines have the file, and only root may read it.
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::NotFound | ErrorKind::PermissionDenied
+            ) =>
+        {
+            String::new()
+        }
+        stored => stored.context("reading the secrets that must be redacted")?,
+    };
+    let mut secrets: Vec<String> = stored
         .lines()
         .filter_map(|line| Some(line.split_once('=')?.1.to_owned()))
         .collect();
@@ -49,7 +61,7 @@ pub(super) async fn write(
         read("/etc/os-release".as_ref()),
     ));
     for role in machine.iter().flat_map(|machine| &machine.roles) {
-        // A file that cannot be parsed cannot be redacted, so it is left out.
+        // Harmless: a file that cannot be parsed cannot be redacted, so it is left out.
         if let Ok(Some(options)) = read_toml::<toml::Table>(&options_path(*role)) {
             let mut options = Value::Table(options);
             redact(&mut options, false, &mut secrets);
@@ -61,7 +73,11 @@ pub(super) async fn write(
             log.unwrap_or_else(|e| e.to_string()),
         ));
     }
-    for node in machine.iter().flat_map(|m| m.nodes().unwrap_or_default()) {
+    // Harmless: the findings in `doctor.txt` have this error.
+    for node in machine
+        .iter()
+        .flat_map(|m| m.nodes().unwrap_or_else(|_| Vec::new()))
+    {
         for page in ["readyz", "metrics"] {
             let text = probe::admin_page(&node, &format!("/{page}")).await;
             files.push((

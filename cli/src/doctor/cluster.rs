@@ -24,14 +24,23 @@ pub(super) async fn check(
     at: &MembersArgs,
     context: Option<&ClusterContext>,
 ) -> anyhow::Result<Option<ClusterSummary>> {
-    let Ok((_, known)) = members::known(at) else {
-        if context.is_none() {
-            report.ok(
-                "cluster",
-                "none yet: see `hearth init`, `hearth join` and `hearth up`",
-            );
+    let known = match members::known(at) {
+        Ok((_, known)) => known,
+        Err(error) => {
+            if context.is_none() {
+                report.ok(
+                    "cluster",
+                    "none yet: see `hearth init`, `hearth join` and `hearth up`",
+                );
+            } else {
+                report.warn(
+                    "cluster",
+                    format!("not checked: {error:#}"),
+                    "fix the findings above",
+                );
+            }
+            return Ok(None);
         }
-        return Ok(None);
     };
     let controllers = if let Some(ClusterContext::Local(machine, _)) = context {
         probe::controllers_of(machine).await
@@ -40,7 +49,15 @@ pub(super) async fn check(
         Ok(probe::controllers(&net, &known).await)
     };
     let summary = match members::find(at).await {
-        Ok((_, channel)) => nodes::summary(channel).await.ok(),
+        Ok((_, channel)) => match nodes::summary(channel).await {
+            Ok(summary) => Some(summary),
+            Err(error) => {
+                let fix = "run this command again when the cluster has a leader";
+                report.warn("workers", format!("not checked: {error:#}"), fix);
+                None
+            }
+        },
+        // Harmless: only operators may list the nodes, and unreachable controllers are reported below.
         Err(_) => None,
     };
     let nodes = summary.as_ref().map_or(&[][..], |summary| &summary.nodes);

@@ -94,6 +94,7 @@ async fn check_node(report: &mut Report, node: &LocalNode, installed: &Path) {
                 format!("fix the cluster's findings first; `journalctl -u {unit}` has details");
             report.fail("nodes", format!("{node} is not ready: {reason}"), fix);
         }
+        // Harmless: the node's own last error, which is reported, says more than a failed connection.
         Err(_) => {
             let error = systemd::last_error(node.role).await;
             let fix = format!("`systemctl restart {unit}`; `journalctl -u {unit}` has details");
@@ -132,6 +133,7 @@ fn check_certificate(report: &mut Report, node: &LocalNode, now_ms: u64) {
 }
 
 fn check_disks(report: &mut Report, nodes: &[LocalNode]) {
+    // Harmless: the device only prevents duplicates, and `check_disk` reports an unusable path.
     let device = |node: &LocalNode| node.data_dir.metadata().map(|found| found.dev()).ok();
     let mut checked = Vec::new();
     for node in nodes.iter().filter(|node| node.role != NodeRole::Gateway) {

@@ -75,6 +75,7 @@ impl Report {
         self.0.iter().filter(|f| f.severity == severity).count()
     }
 
+    // Harmless: writing to a `String` cannot fail.
     fn text(&self) -> String {
         let mut text = String::new();
         for finding in &self.0 {

@@ -98,7 +98,8 @@ impl MessageEntry {
     /// Whether this entry is a delivery or a dead letter that originates from the event or message
     /// `id`.
     pub(super) fn originates_from(&self, id: &str) -> bool {
-        let details: Value = self.details.read().unwrap_or_default();
+        // Harmless: this only filters a search, and details that are not JSON name no origin.
+        let details: Value = self.details.read().unwrap_or(Value::Null);
         let named = [&details["Event"]["event"], &details["message"]];
         let letter = self.request_id.split_once('/');
         named.into_iter().any(|own| own == id) || letter.is_some_and(|(own, _)| own == id)

@@ -65,8 +65,9 @@ pub(super) fn configure(command: &mut Command, target: &Target, dir: &Path) -> a
         .map(|url| url.host.as_str());
     let hosts = AWS_DOMAINS.into_iter().chain(["localhost"]).chain(domain);
     let hosts: Vec<String> = hosts.map(|host| format!("{host},.{host}")).collect();
-    let bypassed = ["no_proxy", "NO_PROXY"].map(|name| env::var(name).unwrap_or_default());
-    let bypassed = bypassed.into_iter().find(|list| !list.is_empty());
+    let bypassed = ["no_proxy", "NO_PROXY"]
+        .into_iter()
+        .find_map(crate::variable);
     if bypassed.as_deref() != Some("*") {
         let list: Vec<String> = bypassed.into_iter().chain(hosts).collect();
         let list = list.join(",") + ",127.0.0.1";
@@ -98,7 +99,13 @@ fn sdk_endpoint(target: &Target) -> Option<ClusterUrl> {
 /// Adds the CA to the trust stores of all languages. Those that the user has configured keep their
 /// CAs, for example those of a package mirror.
 fn trust(command: &mut Command, ca: &str, dir: &Path) -> std::io::Result<()> {
-    let configured = |name: &str| fs::read(env::var_os(name)?).ok();
+    let configured = |name: &str| {
+        let file = env::var_os(name).filter(|file| !file.is_empty())?;
+        fs::read(file)
+            .inspect_err(|error| eprintln!("warning: the file in {name} is ignored: {error}"))
+            .ok()
+    };
+    // Harmless: these are the paths of several distributions, so most do not exist.
     let system = || BUNDLE_PATHS.iter().find_map(|path| fs::read(path).ok());
     let default = configured("SSL_CERT_FILE")
         .or_else(system)
@@ -115,7 +122,7 @@ fn trust(command: &mut Command, ca: &str, dir: &Path) -> std::io::Result<()> {
         )?;
         command.env(name, file);
     }
-    let options = env::var("JAVA_TOOL_OPTIONS").unwrap_or_default();
+    let options = crate::variable("JAVA_TOOL_OPTIONS").unwrap_or_default();
     let own = options
         .rsplit(' ')
         .find_map(|one| one.strip_prefix("-Djavax.net.ssl.trustStore="));
@@ -125,6 +132,7 @@ fn trust(command: &mut Command, ca: &str, dir: &Path) -> std::io::Result<()> {
         .into_iter()
         .chain(home)
         .chain(JAVA_PATHS.map(PathBuf::from));
+    // Harmless: these are candidates, and without one the store is built from the PEM bundle.
     let mut stores = stores.filter_map(|path| java_store(&fs::read(path).ok()?, ca.as_bytes()));
     let store = stores
         .next()
@@ -140,7 +148,7 @@ fn trust(command: &mut Command, ca: &str, dir: &Path) -> std::io::Result<()> {
 }
 
 fn append(command: &mut Command, name: &str, separator: &str, value: &str) {
-    let before = env::var(name).ok().filter(|before| !before.is_empty());
+    let before = crate::variable(name);
     command.env(
         name,
         before.map_or_else(String::new, |before| before + separator) + value,

@@ -75,7 +75,7 @@ pub(crate) async fn run(args: ExecArgs) -> anyhow::Result<ExitCode> {
         }))
     };
     // A process can have only one interceptor, and that of the enclosing command does the same.
-    if let Ok(active) = std::env::var(ACTIVE_VAR) {
+    if let Some(active) = crate::variable(ACTIVE_VAR) {
         anyhow::ensure!(
             active == target.url.to_string(),
             "this shell already runs under `hearth exec` for {active}"
@@ -118,7 +118,7 @@ pub(crate) async fn run(args: ExecArgs) -> anyhow::Result<ExitCode> {
         () = resolver.serve(&resolve) => unreachable!("the resolver serves until it is dropped"),
     };
     stop.store(true, Ordering::Release);
-    // A panic of the supervisor has been printed.
+    // Harmless: a panic of the supervisor has been printed.
     let _ = blocking::run(|| supervisor.join()).await?;
     code
 }
@@ -143,6 +143,7 @@ fn start_linger(interceptor: &Interceptor, files: PathBuf) -> std::io::Result<st
 /// Serves the processes that outlive their `hearth exec`, such as a build daemon. Their connections
 /// proceed unchanged; they would fail without a supervisor. The trust stores in `files` are removed
 /// after the last process. Standard output is the interceptor.
+// Harmless: nobody reads this process's output, and a read error completes the wait too.
 pub(crate) fn linger(files: &Path) -> ExitCode {
     let Ok(listener) = std::io::stdout().as_fd().try_clone_to_owned() else {
         return ExitCode::FAILURE;
@@ -169,6 +170,7 @@ async fn wait(mut child: Child) -> anyhow::Result<ExitCode> {
     let _quit = signal(SignalKind::quit())?;
     let mut exit = std::pin::pin!(blocking::run(move || child.wait()));
     loop {
+        // Harmless: `recv` returns no error, and an exit code always fits in a byte.
         let forwarded = tokio::select! {
             status = &mut exit => {
                 let status = status??;
@@ -180,7 +182,7 @@ async fn wait(mut child: Child) -> anyhow::Result<ExitCode> {
             // A terminal sends Ctrl-C to the command itself.
             _ = interrupt.recv(), if !std::io::stdin().is_terminal() => Signal::SIGINT,
         };
-        // The command may have exited just now.
+        // Harmless: the command may have exited just now.
         let _ = kill(pid, forwarded);
     }
 }

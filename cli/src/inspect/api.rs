@@ -27,7 +27,7 @@ fn parse<T: DeserializeOwned>(status: StatusCode, body: &str) -> anyhow::Result<
     if status.is_success() {
         return Ok(serde_json::from_str(body)?);
     }
-    let error: Value = serde_json::from_str(body).unwrap_or_default();
+    let error = crate::aws_client::json_body(status, body)?;
     let message = ["message", "Message"]
         .iter()
         .find_map(|name| error[name].as_str());

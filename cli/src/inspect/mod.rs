@@ -14,6 +14,7 @@ use crate::aws_client::AwsClient;
 use crate::credentials::Credentials;
 use crate::login;
 use crate::target::TargetArgs;
+use crate::variable;
 
 /// The cluster and the credentials of a command.
 #[derive(Debug, clap::Args)]
@@ -26,10 +27,6 @@ struct ConnectionArgs {
     /// AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN]
     #[arg(long, value_name = "NAME")]
     profile: Option<String>,
-}
-
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 impl ConnectionArgs {

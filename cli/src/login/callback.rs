@@ -28,6 +28,7 @@ pub(super) async fn receive(
                 connections.push(tokio::time::timeout(CONNECTION_TIMEOUT, serve(accepted?.0, state)));
             }
             Some(served) = connections.next() => {
+                // Harmless: a connection that times out is not the redirect, so the wait continues.
                 if let Ok(Some(parameters)) = served {
                     return Ok(parameters);
                 }
@@ -36,6 +37,7 @@ pub(super) async fn receive(
     }
 }
 
+// Harmless: a broken request is not the redirect, and the wait continues.
 async fn serve(mut stream: TcpStream, state: &str) -> Option<BTreeMap<String, String>> {
     let mut lines = BufReader::new((&mut stream).take(HEAD_MAX_BYTES)).lines();
     let first = lines.next_line().await.ok()??;
@@ -59,7 +61,7 @@ async fn serve(mut stream: TcpStream, state: &str) -> Option<BTreeMap<String, St
         "HTTP/1.1 {status}\r\ncontent-type: text/plain\r\ncache-control: no-store\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{text}",
         text.len()
     );
-    // The code is valid even if the browser has gone.
+    // Harmless: the code is valid even if the browser has gone.
     let _ = stream.write_all(response.as_bytes()).await;
     is_expected.then_some(parameters)
 }

@@ -115,8 +115,7 @@ impl SettingsArgs {
         let client_id = required("--client-id", self.client_id, &last.client_id)?;
         let role_arn = required("--role-arn", self.role_arn, &last.role_arn)?;
         let is_same_client = issuer == last.issuer && client_id == last.client_id;
-        let secret = std::env::var("HEARTH_OIDC_CLIENT_SECRET").ok();
-        let secret = secret.filter(|secret| !secret.is_empty());
+        let secret = crate::variable("HEARTH_OIDC_CLIENT_SECRET");
         let ca_bundle = self.ca_bundle.map(std::path::absolute).transpose()?;
         let ca_bundle = ca_bundle.or(last.ca_bundle);
         let mut url: ClusterUrl = match self.endpoint {
@@ -188,6 +187,7 @@ pub(crate) async fn login(args: LoginArgs) -> anyhow::Result<()> {
         return Ok(show(std::io::stdout(), &format!("{output}\n"))?);
     }
     // The file is not locked while the person signs in, so that other commands keep working.
+    // Harmless: a sign-in replaces a damaged profile, and then asks for all flags.
     let last = ProfileFile::lock(name).await?.read().ok().flatten();
     let settings = args
         .settings

@@ -97,7 +97,7 @@ impl ProfileFile {
     pub(super) fn read(&self) -> anyhow::Result<Option<Profile>> {
         let path = self.path.display();
         match std::fs::read(&self.path) {
-            // The parser's message is omitted, because it may quote a token.
+            // Harmless: the error is returned without the parser's text, which may quote a token.
             Ok(bytes) => serde_json::from_slice(&bytes).ok().with_context(|| {
                 format!("{path} is damaged: run `hearth login` with all its flags")
             }),
@@ -137,7 +137,7 @@ pub(super) fn configure_aws(
         .map(PathBuf::from)
         .or_else(usual);
     let path = path.unwrap_or_default();
-    let known = std::fs::read_to_string(&path).unwrap_or_default();
+    let known = crate::read_optional(&path)?.unwrap_or_default();
     let (file, usage) = (
         path.display(),
         format!("Try: aws --profile {name} sts get-caller-identity\n"),

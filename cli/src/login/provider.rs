@@ -34,6 +34,7 @@ pub(super) fn claims(token: &str) -> anyhow::Result<Value> {
         .split('.')
         .nth(1)
         .and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
+    // Harmless: the next line fails without the parser's text, which may quote the token.
     let claims = json.and_then(|json| serde_json::from_slice(&json).ok());
     claims.context("the provider's ID token is not a signed JWT")
 }
@@ -91,7 +92,7 @@ fn open_browser(url: &Url) {
     let program = std::env::var_os("BROWSER").unwrap_or_else(|| usual.into());
     let mut browser = tokio::process::Command::new(program);
     browser.arg(url.as_str()).stdin(Stdio::null());
-    // Without a browser, the person opens the printed URL.
+    // Harmless: without a browser, the person opens the printed URL.
     let _ = browser.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
 }
 
@@ -166,7 +167,8 @@ impl<'a> IdentityProvider<'a> {
             .await
             .with_context(|| format!("asking {url}"))?;
         let (status, body) = (response.status(), response.bytes().await?);
-        let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+        // Harmless: a revocation has no body, and the other callers reject a missing member.
+        let body: Value = serde_json::from_slice(&body).unwrap_or(Value::Null);
         ensure!(
             status.is_success() || body["error"].is_string(),
             "{url} responded with {status}"

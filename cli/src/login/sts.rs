@@ -95,7 +95,8 @@ pub(super) async fn assume_role(
         .await
         .with_context(|| format!("asking {endpoint}"))?;
     let (status, body) = (response.status(), response.bytes().await?);
-    let response = quick_xml::de::from_reader::<_, StsResponse>(&*body).ok();
+    // Harmless: the last arm reports it without the parser's text, which may quote credentials.
+    let response: Option<StsResponse> = quick_xml::de::from_reader(&*body).ok();
     match response.map(|one| (one.assume_role_with_web_identity_result, one.error)) {
         Some((Some(result), _)) => Ok(result.credentials),
         Some((_, Some(StsError { code, message }))) if code == "AccessDenied" => bail!(

@@ -56,6 +56,7 @@ pub(super) fn address(given: Option<IpAddr>, peer: Option<SocketAddr>) -> anyhow
 }
 
 /// Connecting a UDP socket sends no packet, but makes the kernel choose the source address.
+// Harmless: no route is a normal result, and the caller then asks for --address.
 fn source_address(peer: SocketAddr) -> Option<IpAddr> {
     let any = if peer.is_ipv4() {
         "0.0.0.0:0"

@@ -110,7 +110,7 @@ pub(crate) async fn run(mut args: InitArgs) -> anyhow::Result<()> {
     setup::start(&machine).await?;
     crate::root_key::refresh(&MembersArgs::of_this_machine()).await;
     let store = OperatorStore::connect(&MembersArgs::of_this_machine()).await?;
-    distribution::publish_missing(&store, &bundled_runtimes()).await?;
+    distribution::publish_missing(&store, &bundled_runtimes()?).await?;
     print_summary(&machine, &store).await
 }
 
@@ -119,6 +119,7 @@ impl InitArgs {
     fn apply(&self, cluster: ClusterSettings) -> ClusterSettings {
         let storage = self.storage_host.as_ref().map(|host| match host.parse() {
             Ok(address) => SocketAddr::new(address, STORAGE_PORT).to_string(),
+            // Harmless: a host that is not an IP address is a name.
             Err(_) => format!("{host}:{STORAGE_PORT}"),
         });
         ClusterSettings {
@@ -248,19 +249,22 @@ fn new_secrets(node_env: &NodeEnv) -> String {
 }
 
 /// Returns the runtime archives that were installed with this executable.
-pub(crate) fn bundled_runtimes() -> Vec<PathBuf> {
-    let executable = std::env::current_exe().unwrap_or_default();
+pub(crate) fn bundled_runtimes() -> anyhow::Result<Vec<PathBuf>> {
+    let executable = std::env::current_exe()?;
     let prefix = executable
         .ancestors()
         .nth(2)
         .unwrap_or_else(|| Path::new("/"));
-    let entries = std::fs::read_dir(prefix.join("share/hearth/runtimes"));
-    let paths = entries.into_iter().flatten().flatten().map(|e| e.path());
-    let mut archives: Vec<_> = paths
-        .filter(|path| path.to_string_lossy().ends_with(".tar.gz"))
-        .collect();
+    let dir = prefix.join("share/hearth/runtimes");
+    let entries = match std::fs::read_dir(&dir) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.with_context(|| format!("listing {}", dir.display()))?,
+    };
+    let paths = entries.map(|entry| entry.map(|entry| entry.path()));
+    let mut archives = paths.collect::<Result<Vec<_>, _>>()?;
+    archives.retain(|path| path.to_string_lossy().ends_with(".tar.gz"));
     archives.sort();
-    archives
+    Ok(archives)
 }
 
 async fn print_summary(machine: &Machine, store: &OperatorStore) -> anyhow::Result<()> {
@@ -286,7 +290,7 @@ async fn print_summary(machine: &Machine, store: &OperatorStore) -> anyhow::Resu
             println!("  storage   no storage role: S3, DynamoDB and Kinesis need your own servers.")
         }
     }
-    if bundled_runtimes().is_empty() {
+    if bundled_runtimes()?.is_empty() {
         println!(
             "  runtimes  none came with this executable: run `hearth runtime install python3.11 --cluster`."
         );

@@ -147,6 +147,7 @@ fn controller_address(url: &str) -> anyhow::Result<String> {
     let authority = address
         .trim_end_matches('/')
         .parse::<http::uri::Authority>();
+    // Harmless: the next line rejects the URL and shows the right form.
     let authority = authority.ok().filter(|a| !a.as_str().contains('@'));
     let authority = authority.context("the URL must be like https://10.0.0.1:7400")?;
     if authority.as_str() == authority.host() {
@@ -214,6 +215,7 @@ async fn enroll(
 /// Verifies the controller's certificate against the token, and returns the controller's address.
 async fn connect(net: &SharedNet, controller: &str) -> anyhow::Result<SocketAddr> {
     let connected = tokio::time::timeout(CONNECT_LIMIT, net.connect(controller)).await;
+    // Harmless: the timeout becomes an error of the same meaning.
     match connected.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())) {
         Ok(stream) => Ok(stream.peer()),
         Err(error) if error.kind() == ErrorKind::InvalidData => bail!(

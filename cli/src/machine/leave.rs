@@ -53,7 +53,8 @@ pub(crate) async fn run(args: LeaveArgs) -> anyhow::Result<()> {
     let nodes = if is_operator {
         nodes?
     } else {
-        nodes.unwrap_or_default()
+        // Harmless: a machine with damaged options must be able to leave.
+        nodes.unwrap_or_else(|_| Vec::new())
     };
     for role in machine.roles.iter().rev() {
         if let (NodeRole::Controller, Some(at)) = (role, &remaining) {
@@ -108,6 +109,7 @@ async fn check_data(machine: &Machine, args: &LeaveArgs) -> anyhow::Result<Optio
         return Ok(None);
     }
     let controllers = match probe::controllers_of(machine).await {
+        // Harmless: --force asks to leave without the other controllers.
         Err(_) if args.force => Vec::new(),
         found => {
             found.context("the other controllers cannot be found; fix this, or add --force")?

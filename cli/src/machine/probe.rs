@@ -85,6 +85,7 @@ pub(crate) async fn controllers(net: &SharedNet, known: &[String]) -> Vec<Contro
         futures::future::join_all(queries).await
     };
     let first = query_all(known).await;
+    // Harmless: the returned states have the error of each controller that does not respond.
     let reports = first.iter().filter_map(|state| state.report.as_ref().ok());
     let reports = reports.filter(|report| !report.members.is_empty());
     match reports.min_by_key(|report| !report.has_leader) {
@@ -129,7 +130,11 @@ pub(super) async fn distributed_runtimes(
         .archives;
     let archives = archives
         .iter()
-        .filter_map(|json| serde_json::from_slice::<RuntimeArchive>(json).ok());
-    let native = archives.filter(|archive| archive.architecture == NATIVE);
+        .map(|json| serde_json::from_slice::<RuntimeArchive>(json))
+        .collect::<Result<Vec<_>, _>>()
+        .context("reading the cluster's list of runtimes")?;
+    let native = archives
+        .into_iter()
+        .filter(|archive| archive.architecture == NATIVE);
     Ok(native.map(|archive| archive.runtime).collect())
 }

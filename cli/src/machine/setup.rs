@@ -21,7 +21,7 @@ use super::{
     data_path, host, options_path,
 };
 use crate::cli::MembersArgs;
-use crate::members;
+use crate::{members, read_optional};
 
 /// While this file exists and `machine.toml` does not, the machine's configuration is incomplete
 /// and may be deleted. So may the data of the roles that the file lists.
@@ -43,9 +43,10 @@ pub(super) struct Membership {
 /// Checks that the machine can run these roles, and has no node from another set-up.
 pub(super) fn check_machine(roles: &[NodeRole]) -> anyhow::Result<()> {
     println!("Checking this machine");
+    // A directory that cannot be listed may have data.
     let (has_files, pending) = (
-        |dir: &PathBuf| entries(dir).is_ok_and(|found| !found.is_empty()),
-        pending_roles(),
+        |dir: &PathBuf| dir.exists() && !entries(dir).is_ok_and(|found| found.is_empty()),
+        pending_roles()?,
     );
     let data = ROLES.into_iter().filter(|role| !pending.contains(role));
     let files = own_config_files().filter(|path| !is_pending() && path.exists());
@@ -85,7 +86,7 @@ pub(super) fn check_unchanged(
 /// Returns the secret that identifies this machine's attempts to join.
 pub(super) fn attempt() -> anyhow::Result<String> {
     let path = config_path(ATTEMPT_FILE);
-    if let Ok(secret) = fs::read_to_string(&path) {
+    if let Some(secret) = read_optional(&path)? {
         return Ok(secret);
     }
     let secret = hex::encode(NodeEnv::system().random.bytes(32));
@@ -98,14 +99,16 @@ pub(super) fn is_pending() -> bool {
     config_path(PENDING_FILE).exists()
 }
 
-fn pending_roles() -> Vec<NodeRole> {
-    let text = fs::read_to_string(config_path(PENDING_FILE)).unwrap_or_default();
-    text.lines().filter_map(|role| role.parse().ok()).collect()
+fn pending_roles() -> anyhow::Result<Vec<NodeRole>> {
+    let path = config_path(PENDING_FILE);
+    let text = read_optional(&path)?.unwrap_or_default();
+    let roles: Result<Vec<NodeRole>, _> = text.lines().map(str::parse).collect();
+    roles.with_context(|| format!("reading {}", path.display()))
 }
 
 /// Marks the machine's configuration, and the data of these roles, as incomplete.
 fn begin(roles: &[NodeRole]) -> anyhow::Result<()> {
-    let all = super::in_start_order(&[roles, &pending_roles()].concat());
+    let all = super::in_start_order(&[roles, &pending_roles()?].concat());
     let names: Vec<_> = all.into_iter().map(NodeRole::as_str).collect();
     write(&config_path(PENDING_FILE), &names.join("\n"), 0o600)
 }
@@ -220,7 +223,7 @@ pub(super) async fn start(machine: &Machine) -> anyhow::Result<()> {
 /// Copies the clients' CA from this machine's gateway into the cluster's settings, which every user
 /// may read and which machines receive when they join.
 fn store_client_ca() -> anyhow::Result<()> {
-    let Ok(ca) = fs::read_to_string(super::gateway_ca_path()) else {
+    let Some(ca) = read_optional(&super::gateway_ca_path())? else {
         return Ok(());
     };
     let mut cluster = ClusterSettings::load()?;
@@ -266,7 +269,7 @@ fn own_config_files() -> impl Iterator<Item = PathBuf> {
 
 fn remove_files() -> anyhow::Result<()> {
     // The data directories themselves stay, because they may be mount points.
-    for dir in pending_roles()
+    for dir in pending_roles()?
         .into_iter()
         .map(data_path)
         .filter(|dir| dir.exists())

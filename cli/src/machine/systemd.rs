@@ -72,10 +72,12 @@ pub(super) async fn systemctl(verb: &[&str], role: NodeRole) -> anyhow::Result<S
 
 async fn property(role: NodeRole, name: &str) -> anyhow::Result<u64> {
     let value = systemctl(&["show", "--value", "--property", name], role).await?;
+    // Harmless: systemd prints nothing for a property that the unit does not have yet.
     Ok(value.trim().parse().unwrap_or(0))
 }
 
 /// Returns the executable that a role's process runs, or `None` if it is not running.
+// Harmless: a stopped role has no process, and only root may inspect a running one.
 pub(crate) async fn running_executable(role: NodeRole) -> Option<PathBuf> {
     let pid = property(role, "MainPID").await.ok()?;
     fs::read_link(format!("/proc/{pid}/exe")).ok()
@@ -93,7 +95,10 @@ pub(crate) async fn journal(role: NodeRole, count: u32) -> anyhow::Result<String
 
 /// Returns the error message with which a role last exited.
 pub(crate) async fn last_error(role: NodeRole) -> String {
-    let log = journal(role, 200).await.unwrap_or_default();
+    let log = match journal(role, 200).await {
+        Ok(log) => log,
+        Err(error) => return format!("its log cannot be read ({error:#})"),
+    };
     let error = log.lines().rev().find_map(|l| l.strip_prefix("hearth: "));
     // Systemd reports it if the unit's user or namespaces cannot be set up.
     let of_systemd = || log.lines().rev().find(|l| l.contains("Failed at step"));
@@ -142,6 +147,7 @@ fn link_path(role: NodeRole) -> PathBuf {
 
 /// Returns the executable that a role runs after its next start.
 pub(super) fn selected(role: NodeRole) -> Option<PathBuf> {
+    // Harmless: the link is missing until the role's first start, which callers handle.
     fs::read_link(link_path(role)).ok()
 }
 
@@ -149,6 +155,7 @@ pub(super) fn selected(role: NodeRole) -> Option<PathBuf> {
 pub(super) fn select(role: NodeRole, executable: &Path) -> anyhow::Result<()> {
     let (link, next) = (link_path(role), link_path(role).with_extension("next"));
     fs::create_dir_all(link.parent().context("a file has a directory")?)?;
+    // Harmless: the file rarely exists, and `symlink` fails if it remains.
     drop(fs::remove_file(&next));
     let linked = std::os::unix::fs::symlink(executable, &next);
     let linked = linked.and_then(|()| fs::rename(&next, &link));
@@ -187,6 +194,7 @@ pub(super) async fn wait_until(node: &LocalNode, state: NodeState) -> anyhow::Re
                 Ok(None) => break,
                 Ok(Some(_)) if state == NodeState::Running => break,
                 Ok(Some(reason)) => reason,
+                // Harmless: the port is closed during the start, and a node that exits is reported below.
                 Err(_) => "starting".to_owned(),
             };
             if checks % CHECKS_PER_REPORT == 0 {
@@ -200,5 +208,6 @@ pub(super) async fn wait_until(node: &LocalNode, state: NodeState) -> anyhow::Re
         Ok(())
     };
     let outcome = tokio::time::timeout(READY_LIMIT, waiting).await;
+    // Harmless: the timeout becomes an error with the node's reason.
     outcome.unwrap_or_else(|_| bail!("{node} is not ready: {reason}; see `hearth doctor`"))
 }

@@ -27,6 +27,7 @@ pub(crate) type Variables = BTreeMap<String, String>;
 
 /// Returns the variables of this process. An empty one counts as unset, because Compose files and
 /// systemd units set a variable without a value to an empty string.
+// Harmless: the variables that are read here are ASCII, and others may be in any encoding.
 fn environment() -> Variables {
     std::env::vars_os()
         .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))

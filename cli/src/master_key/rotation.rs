@@ -95,6 +95,7 @@ impl KeyFile {
         let read =
             |file: &Path| std::fs::read_to_string(file).with_context(|| file.display().to_string());
         let (plan, file) = (at.up_dir().join("cluster.json"), at.up_dir().join(FILE));
+        // Harmless: this is one of several sources, and the command fails if none has the key.
         let plan = read_cluster(&plan).ok().flatten();
         if plan.is_some_and(|plan| plan.cluster_id == cluster_id) && file.exists() {
             variables.insert(MASTER_KEY_VAR.to_owned(), read(&file)?);

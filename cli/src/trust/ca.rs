@@ -140,6 +140,7 @@ pub(crate) fn ensure_issued(
     life: Duration,
     now_ms: u64,
 ) -> anyhow::Result<()> {
+    // Harmless: a certificate that is missing or damaged is replaced below.
     let known = Credentials::load(&TlsFiles::in_dir(dir))
         .ok()
         .filter(|known| {

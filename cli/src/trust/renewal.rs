@@ -18,6 +18,7 @@ use pb::trust_client::TrustClient;
 use tracing::{debug, info, warn};
 
 use super::{LocalNodeInfo, check_clocks};
+use crate::read_optional;
 
 /// The longest wait for a controller's response.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(5);
@@ -37,7 +38,11 @@ const CONTROLLERS_FILE: &str = "controllers";
 /// Adds the controllers that the node with this certificate directory last heard of. With them, a
 /// node starts even if all controllers in its options are down or have been replaced.
 pub(crate) fn add_remembered_controllers(controllers: &mut Vec<String>, tls_dir: &Path) {
-    let text = std::fs::read_to_string(tls_dir.join(CONTROLLERS_FILE)).unwrap_or_default();
+    let text = read_optional(&tls_dir.join(CONTROLLERS_FILE)).unwrap_or_else(|error| {
+        warn!("only the controllers in the options are used: {error:#}");
+        None
+    });
+    let text = text.unwrap_or_default();
     for address in text.lines().take(CONTROLLERS_MAX) {
         let is_new = !controllers.iter().any(|known| known == address);
         if is_new && address.parse::<http::uri::Authority>().is_ok() {
@@ -49,7 +54,8 @@ pub(crate) fn add_remembered_controllers(controllers: &mut Vec<String>, tls_dir:
 /// Writes a file, unless it has these lines already. A missing file has no lines.
 fn write_lines(path: &Path, lines: &[String]) -> anyhow::Result<()> {
     let text = lines.join("\n");
-    if std::fs::read_to_string(path).unwrap_or_default() == text {
+    // Harmless: a file that cannot be read is replaced.
+    if read_optional(path).is_ok_and(|old| old.unwrap_or_default() == text) {
         return Ok(());
     }
     hearth_node::data_dir::write_atomic(path, text.as_bytes(), 0o600)
@@ -160,6 +166,7 @@ impl CertificateRenewer {
         loop {
             tokio::time::sleep(self.check_every).await;
             let tls = self.tls.clone();
+            // Harmless: this fails only at shutdown, or after a panic that has been logged.
             drop(tokio::task::spawn_blocking(move || tls.reload()).await);
             self.count_trusted();
             if let Err(error) = self.check().await {

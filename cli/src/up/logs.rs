@@ -47,7 +47,7 @@ pub(super) async fn rotate_periodically(dir: PathBuf) {
                 }
             }
         };
-        // An error here means that the runtime is shutting down.
+        // Harmless: this fails only when the runtime is shutting down.
         drop(blocking::run(look).await);
     }
 }

@@ -76,6 +76,7 @@ pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
     let storage = storage::start(&mut args, &cluster, &node_env).await?;
     if let Some(file) = &args.ready_file {
         // Remove the ready file of an earlier run, because it is out of date.
+        // Harmless: there is usually none, and an unwritable path is reported with the new file.
         let _ = std::fs::remove_file(file);
     }
     let announcement = ReadinessReporter {
@@ -383,6 +384,7 @@ async fn supervised(
 pub(crate) async fn interrupted() -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("listening for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("listening for Ctrl-C")?;
+    // Harmless: `recv` returns no error.
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}

@@ -250,6 +250,7 @@ impl ReadinessReporter<'_> {
             .iter()
             .filter(|n| n.role == Role::Gateway);
         let urls = gateways.filter_map(|node| {
+            // Harmless: the same options were built without an error when the gateway started.
             let options = super::configs::gateway(self.args, self.cluster, node, None).ok()?;
             Some(self.args.url(options.console.address()?))
         });
@@ -328,6 +329,7 @@ fn can_serve(cluster: &ClusterPlan, ready: &[bool]) -> bool {
 }
 
 /// Whether a node's `/readyz` returns success in time.
+// Harmless: a starting node does not respond, and one that never does is reported by name.
 async fn is_ready(node: &PlannedNode) -> bool {
     let ask = async {
         let uri = format!("http://{}/readyz", node.admin_addr).parse().ok()?;

@@ -20,6 +20,7 @@ pub(super) fn is_watched(args: &UpArgs) -> bool {
 
 /// Prints a text for the person at the terminal. The cluster continues if the terminal is closed.
 pub(super) fn print(text: &str) {
+    // Harmless: the terminal that would show the error is the one that failed.
     let _ = show(std::io::stdout(), text);
 }
 
@@ -49,7 +50,7 @@ impl StartupProgress {
         nodes
             .filter(|(node, ready)| **ready && self.shown.insert(node.id))
             .fold(String::new(), |mut text, (node, _)| {
-                // Writing to a string never fails.
+                // Harmless: writing to a `String` cannot fail.
                 let _ = writeln!(text, "  {} {} is ready", node.role.as_str(), node.id);
                 text
             })
@@ -134,6 +135,7 @@ pub(super) async fn localhost_note(args: &UpArgs) -> &'static str {
 }
 
 /// Returns the paragraph about the console. A script's output gets no link, because it is a log.
+// Harmless: without a link, the text names `hearth console`, which shows the cause.
 pub(super) async fn console(announcement: &ReadinessReporter<'_>) -> String {
     let gateway = super::addresses(announcement.cluster, Role::Gateway).next();
     let Some((gateway, url)) = gateway.zip(announcement.consoles().into_iter().next()) else {

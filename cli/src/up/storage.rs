@@ -186,6 +186,7 @@ impl StorageProcessLauncher {
         input.write_all(config.as_bytes()).await?;
         let mut lines = BufReader::new(output).lines();
         let report = tokio::time::timeout(START_TIMEOUT, lines.next_line()).await;
+        // Harmless: the next statement fails and names the log, which has the cause.
         let report = report.ok().and_then(Result::ok).flatten();
         let report = report
             .with_context(|| format!("the storage did not start: see {}", self.log.display()))?;

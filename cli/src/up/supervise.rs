@@ -67,6 +67,7 @@ impl Pids {
 
     /// Waits until the pids differ from `known`.
     pub(crate) async fn changed_from(&self, known: &[u32]) {
+        // Harmless: the wait cannot fail, because `self` holds the sender.
         drop(self.pids.subscribe().wait_for(|pids| pids != known).await);
     }
 
@@ -276,8 +277,8 @@ impl NodeRestarter {
 
 pub(super) async fn end_child(child: &mut Child, grace: Duration) {
     if let Some(pid) = child.id().and_then(|pid| i32::try_from(pid).ok()) {
-        // Ignore an error, because the child may already have exited. SIGINT, unlike SIGTERM, tells
-        // a node that all other nodes are stopping too.
+        // SIGINT, unlike SIGTERM, tells a node that all other nodes are stopping too.
+        // Harmless: the child may already have exited.
         let _ = nix::sys::signal::kill(
             nix::unistd::Pid::from_raw(pid),
             nix::sys::signal::Signal::SIGINT,
@@ -288,6 +289,7 @@ pub(super) async fn end_child(child: &mut Child, grace: Duration) {
             pid = child.id(),
             "the node did not end in time; it is killed"
         );
+        // Harmless: the child may have exited just now.
         let _ = child.kill().await;
     }
 }
