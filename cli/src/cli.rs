@@ -469,8 +469,8 @@ pub(crate) enum CaCommand {
         #[arg(long)]
         out: PathBuf,
         /// Lifetime of the certificate.
-        #[arg(long, default_value = "30d")]
-        life: HumanDuration,
+        #[arg(long = "life", default_value = "30d")]
+        lifetime: HumanDuration,
     },
     /// Replace a CA without downtime, in three steps. Wait for all nodes after each step.
     Rotate {

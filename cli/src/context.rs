@@ -26,10 +26,10 @@ use crate::trust::ca::CaDir;
 use crate::{members, nodes, show};
 
 const CONTEXT_FILE: &str = "context.toml";
-const EXPORTED_LIFE: Duration = Duration::from_secs(30 * 86_400);
-/// The life of a certificate that is issued for one command. It allows for the longest commands.
-const COMMAND_LIFE: Duration = Duration::from_secs(3_600);
-/// A stored certificate is renewed by the first command after this part of its life.
+const EXPORTED_LIFETIME: Duration = Duration::from_secs(30 * 86_400);
+/// The lifetime of a certificate that is issued for one command. It allows for the longest commands.
+const COMMAND_LIFETIME: Duration = Duration::from_secs(3_600);
+/// A stored certificate is renewed by the first command after this part of its lifetime.
 const RENEW_AFTER_PARTS: u64 = 30;
 const DEADLINE: Duration = Duration::from_secs(5);
 const IMPORT_MAX_BYTES: u64 = 1 << 20;
@@ -189,7 +189,7 @@ impl ClusterContext {
     /// there is none to expire.
     pub(crate) fn credentials(&self, now_ms: u64) -> anyhow::Result<Credentials> {
         let Self::Imported(dir, _) = self else {
-            return self.issue(0, now_ms, COMMAND_LIFE);
+            return self.issue(0, now_ms, COMMAND_LIFETIME);
         };
         let stored = Credentials::load(&TlsFiles::in_dir(dir))?;
         ensure!(
@@ -200,14 +200,14 @@ impl ClusterContext {
         Ok(stored)
     }
 
-    fn issue(&self, id: u64, now_ms: u64, life: Duration) -> anyhow::Result<Credentials> {
+    fn issue(&self, id: u64, now_ms: u64, lifetime: Duration) -> anyhow::Result<Credentials> {
         let cluster = match self {
             Self::Local(machine, cluster) if machine.has(NodeRole::Controller) => cluster,
             _ => bail!("run this on a machine with a controller"),
         };
         let (authority, bundle) = CaDir::new(&config_path("ca")).load()?;
         let name = NodeName::new(&cluster.id, NodeRole::Operator, id)?;
-        Ok(authority.issue(&bundle, &name, now_ms, life)?)
+        Ok(authority.issue(&bundle, &name, now_ms, lifetime)?)
     }
 
     /// Returns the root credentials, if this machine has them and this user may read them.
@@ -356,7 +356,7 @@ async fn export() -> anyhow::Result<String> {
         "run this on a machine with a controller of `hearth init` or `hearth join`. For `hearth up`, use `hearth ca issue --role operator`",
     )?;
     let id = crate::trust::revoke::new_operator_id();
-    let operator = context.issue(id, NodeEnv::system().clock.unix_ms(), EXPORTED_LIFE)?;
+    let operator = context.issue(id, NodeEnv::system().clock.unix_ms(), EXPORTED_LIFETIME)?;
     let (_, channel) = members::find(&MembersArgs::of_this_machine()).await?;
     Ok(toml::to_string(&ExportedContext {
         ca: operator.bundle.pem(),

@@ -416,8 +416,8 @@ fn drivers(
     }
     let mut others = BTreeMap::new();
     for (name, runtime) in runtimes {
-        let place = state_dir.join(&name);
-        let driver = OciDriver::open(runtime, shim.clone(), place, Arc::clone(&native));
+        let driver_dir = state_dir.join(&name);
+        let driver = OciDriver::open(runtime, shim.clone(), driver_dir, Arc::clone(&native));
         others.insert(name, driver);
     }
     DriverSet::new(native, others, options.sandbox.clone()).context("option sandbox")

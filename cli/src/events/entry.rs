@@ -121,7 +121,7 @@ impl MessageEntry {
     /// Formats all details that operators may need, one per line.
     pub(super) fn text(&self) -> anyhow::Result<String> {
         let details = serde_json::to_string(&self.details)?;
-        let facts: [(&str, &str); 9] = [
+        let fields: [(&str, &str); 9] = [
             ("id", &*self.request_id),
             ("account", self.account.as_str()),
             ("service", &self.service),
@@ -133,8 +133,8 @@ impl MessageEntry {
             ("attempts", &self.progress.attempts.to_string()),
         ];
         let mut text = String::new();
-        for (name, fact) in facts.iter().filter(|(_, fact)| !fact.is_empty()) {
-            writeln!(text, "{name:<10}{fact}")?;
+        for (name, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
+            writeln!(text, "{name:<10}{value}")?;
         }
         for tried in &self.tried {
             writeln!(

@@ -82,7 +82,7 @@ fn summary(screen: &mut Screen, invocation: &Invocation) {
     } else {
         ""
     };
-    let mut facts = vec![
+    let mut fields = vec![
         ("request", invocation.request_id.clone()),
         (
             "started",
@@ -109,7 +109,7 @@ fn summary(screen: &mut Screen, invocation: &Invocation) {
             .cpu_us
             .map(|us| format!(", {} of CPU", duration(us)))
             .unwrap_or_default();
-        facts.push((
+        fields.push((
             "sandbox",
             format!("{kind} on worker {worker}, {used} of {memory} MB{cpu}"),
         ));
@@ -117,7 +117,7 @@ fn summary(screen: &mut Screen, invocation: &Invocation) {
     screen.line([]);
     screen.table(
         "<",
-        facts
+        fields
             .iter()
             .map(|(name, value)| [Dim.cell(name), Plain.cell(value)]),
     );
@@ -178,11 +178,11 @@ fn calls(screen: &mut Screen, calls: &[Call]) {
         .collect();
     for values in missing {
         screen.heading("Missing permission", "");
-        let facts = ["action", "resource", "role"].into_iter().zip(values);
-        let facts = facts.filter(|(_, value)| !value.is_empty());
+        let fields = ["action", "resource", "role"].into_iter().zip(values);
+        let fields = fields.filter(|(_, value)| !value.is_empty());
         screen.table(
             "<",
-            facts.map(|(name, value)| [Dim.cell(name), Plain.cell(value)]),
+            fields.map(|(name, value)| [Dim.cell(name), Plain.cell(value)]),
         );
     }
 }

@@ -29,10 +29,10 @@ use crate::show;
 use crate::target::TargetArgs;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// The remaining life at which credentials are renewed. boto3 asks for new ones at each request
+/// The remaining lifetime at which credentials are renewed. boto3 asks for new ones at each request
 /// during the last 15 minutes, and rejects none that are still valid.
 const RENEW_BEFORE_S: u64 = 600;
-/// The remaining life that an identity token needs to reach the gateway in time.
+/// The remaining lifetime that an identity token needs to reach the gateway in time.
 const TOKEN_MARGIN_S: u64 = 10;
 
 pub(crate) const EXAMPLES: &str = "\
@@ -93,7 +93,7 @@ struct SettingsArgs {
     /// The port of the redirect URL http://127.0.0.1:PORT/callback. [default: any free port]
     #[arg(long)]
     port: Option<u16>,
-    /// The life of each set of credentials. [default: 3600]
+    /// The lifetime of each set of credentials. [default: 3600]
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(900..=43_200))]
     duration: Option<u32>,
     /// A PEM file with private CAs of the provider or the cluster.

@@ -1,4 +1,4 @@
-//! Facts about the local machine: its address, disks and permissions.
+//! Information about the local machine: its address, disks and permissions.
 
 use std::fs::File;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};

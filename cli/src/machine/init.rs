@@ -24,7 +24,7 @@ use crate::store::OperatorStore;
 use crate::trust::token;
 use crate::{distribution, nodes};
 
-const TOKEN_LIFE: Duration = Duration::from_secs(3_600);
+const TOKEN_LIFETIME: Duration = Duration::from_secs(3_600);
 /// The number of controllers with which a cluster survives the loss of a machine.
 const AVAILABLE_CONTROLLERS: usize = 3;
 
@@ -219,10 +219,10 @@ impl InitArgs {
         let now_ms = node_env.clock.unix_ms();
         let authority = CertificateAuthority::generate(&cluster.id, now_ms)?;
         let bundle = CaBundle::from_certificates(&[authority.certificate()]);
-        let life = TlsOptions::default().certificate_life.0;
+        let lifetime = TlsOptions::default().certificate_life.0;
         let issue = |role: &NodeRole| {
             let name = NodeName::new(&cluster.id, *role, enrollment::node_id(1, *role))?;
-            anyhow::Ok(authority.issue(&bundle, &name, now_ms, life)?)
+            anyhow::Ok(authority.issue(&bundle, &name, now_ms, lifetime)?)
         };
         let credentials = machine.roles.iter().map(issue).collect::<Result<_, _>>()?;
         let mut files = self.option_files()?;
@@ -309,7 +309,7 @@ async fn print_summary(machine: &Machine, store: &OperatorStore) -> anyhow::Resu
             MACHINE_ROLE,
             0,
             &[],
-            TOKEN_LIFE,
+            TOKEN_LIFETIME,
         )
         .await?;
         println!("  {}", token.join_command());

@@ -1,4 +1,4 @@
-//! The life of a machine in a production cluster: `hearth init`, `join`, `upgrade` and `leave`.
+//! The life cycle of a machine in a production cluster: `hearth init`, `join`, `upgrade` and `leave`.
 //!
 //! | path | contents |
 //! |---|---|
@@ -58,7 +58,7 @@ pub(crate) struct ClusterSettings {
     pub(crate) client_ca: Option<String>,
 }
 
-/// This machine's place in its cluster.
+/// This machine's membership in its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Machine {
     /// The number from which the ids of its nodes are derived. The first machine has 1.

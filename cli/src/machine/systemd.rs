@@ -27,7 +27,7 @@ pub(super) const UNITS: [(&str, &str); 2] = [
     ),
 ];
 const PACKAGED_UNIT_DIR: &str = "/lib/systemd/system";
-/// The place of the units on machines without the Debian package.
+/// The directory of the units on machines without the Debian package.
 pub(super) const LOCAL_UNIT_DIR: &str = "/etc/systemd/system";
 /// The users of the roles without privileges, in the format of sysusers.d(5).
 const USERS: [&str; 3] = [

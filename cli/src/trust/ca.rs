@@ -137,7 +137,7 @@ pub(crate) fn ensure_issued(
     (authority, bundle): &(CertificateAuthority, CaBundle),
     name: &NodeName,
     dir: &Path,
-    life: Duration,
+    lifetime: Duration,
     now_ms: u64,
 ) -> anyhow::Result<()> {
     // Harmless: a certificate that is missing or damaged is replaced below.
@@ -151,7 +151,7 @@ pub(crate) fn ensure_issued(
                 && !known.validity.is_due(now_ms)
         });
     if known.is_none() {
-        authority.issue(bundle, name, now_ms, life)?.save(dir)?;
+        authority.issue(bundle, name, now_ms, lifetime)?.save(dir)?;
     }
     Ok(())
 }
@@ -179,7 +179,7 @@ pub(crate) async fn run(command: &CaCommand) -> anyhow::Result<()> {
             role,
             id,
             out,
-            life,
+            lifetime,
         } => {
             let id = match (*role, *id) {
                 (NodeRole::Operator, 0) => super::revoke::new_operator_id(),
@@ -188,7 +188,7 @@ pub(crate) async fn run(command: &CaCommand) -> anyhow::Result<()> {
             };
             let name = NodeName::new(cluster_id, *role, id)?;
             let (authority, bundle) = CaDir::new(ca).load()?;
-            let credentials = authority.issue(&bundle, &name, now_ms, life.0)?;
+            let credentials = authority.issue(&bundle, &name, now_ms, lifetime.0)?;
             credentials.save(out)?;
             let until = rfc3339(credentials.validity.not_after_ms);
             println!(
@@ -321,9 +321,9 @@ mod tests {
         let ca = CaDir::new(&dir.path().join("ca")).ensure("c", NOW).unwrap();
         let tls = dir.path().join("tls");
         let name = NodeName::new("c", NodeRole::Worker, 1).unwrap();
-        let life = Duration::from_secs(3_000);
+        let lifetime = Duration::from_secs(3_000);
         let issue = |now| {
-            ensure_issued(&ca, &name, &tls, life, now).unwrap();
+            ensure_issued(&ca, &name, &tls, lifetime, now).unwrap();
             std::fs::read(tls.join("node.pem")).unwrap()
         };
         let first = issue(NOW);
@@ -331,7 +331,7 @@ mod tests {
         assert_ne!(
             issue(NOW + 2_500_000),
             first,
-            "two thirds of its life are over"
+            "two thirds of its lifetime are over"
         );
     }
 }

@@ -16,7 +16,7 @@ use crate::cli::MembersArgs;
 use crate::up::read_cluster;
 
 /// The lifetime of an operator certificate that is issued on the fly for one command.
-const LIFE: Duration = Duration::from_secs(600);
+const LIFETIME: Duration = Duration::from_secs(600);
 
 /// Returns the transport for an operator's calls to controllers.
 pub(crate) fn net(at: &MembersArgs) -> anyhow::Result<SharedNet> {
@@ -64,5 +64,5 @@ fn issued(data_dir: &Path, node_env: &NodeEnv) -> anyhow::Result<Option<Credenti
     let name = NodeName::new(&cluster.cluster_id, NodeRole::Operator, 0)?;
     let (authority, bundle) = ca.load()?;
     let now_ms = node_env.clock.unix_ms();
-    Ok(Some(authority.issue(&bundle, &name, now_ms, LIFE)?))
+    Ok(Some(authority.issue(&bundle, &name, now_ms, LIFETIME)?))
 }

@@ -66,7 +66,7 @@ pub(crate) async fn create(
     role: &str,
     node_id: u64,
     machine_roles: &[NodeRole],
-    life: Duration,
+    lifetime: Duration,
 ) -> anyhow::Result<NewToken> {
     let (identity, addrs) = members::known(at)?;
     let net = operator::net(at)?;
@@ -74,7 +74,7 @@ pub(crate) async fn create(
         role: role.to_owned(),
         node_id,
         machine_roles: machine_roles.iter().map(NodeRole::to_string).collect(),
-        ttl_ms: u64::try_from(life.as_millis()).unwrap_or(u64::MAX),
+        ttl_ms: u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX),
     };
     let mut last = String::new();
     for controller in addrs.iter().cycle().take(ROUNDS * addrs.len()).cloned() {

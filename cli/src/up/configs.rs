@@ -36,7 +36,7 @@ fn telemetry(args: &UpArgs, node: &PlannedNode) -> TelemetryOptions {
 }
 
 /// The interval at which nodes check a certificate that lasts less than an hour.
-const SHORT_LIFE_CHECK_EVERY: HumanDuration = HumanDuration::from_secs(2);
+const SHORT_LIFETIME_CHECK_EVERY: HumanDuration = HumanDuration::from_secs(2);
 
 /// Returns the directory of a node's certificate.
 pub(crate) fn tls_dir(args: &UpArgs, node: &PlannedNode) -> PathBuf {
@@ -57,7 +57,7 @@ fn tls(args: &UpArgs, node: &PlannedNode) -> TlsOptions {
         ..TlsOptions::default()
     };
     if args.certificate_life.0 < std::time::Duration::from_hours(1) {
-        options.check_every = SHORT_LIFE_CHECK_EVERY;
+        options.check_every = SHORT_LIFETIME_CHECK_EVERY;
     }
     if node.role == Role::Controller {
         let ca = CaDir::new(&args.data_dir.join("ca"));

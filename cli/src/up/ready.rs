@@ -365,7 +365,6 @@ mod tests {
             console_port: None,
         };
         ClusterPlan {
-            format: 1,
             cluster_id: "c".to_owned(),
             region: "us-east-1".to_owned(),
             account_id: "000000000000".to_owned(),
@@ -454,8 +453,8 @@ mod tests {
     #[test]
     fn a_ready_file_that_cannot_be_replaced_is_tried_again() {
         let dir = tempfile::tempdir().unwrap();
-        let place = dir.path().join("run");
-        let file = place.join("ready.json");
+        let run_dir = dir.path().join("run");
+        let file = run_dir.join("ready.json");
         let words = ["hearth", "up", "--ready-file", file.to_str().unwrap()];
         let Command::Up(args) = Cli::parse_from(words).command else {
             panic!("that is another command");
@@ -478,7 +477,7 @@ mod tests {
         announcement.update(&mut written, seen(false));
         assert!(written.is_failing && written.seen == seen(true));
 
-        std::fs::create_dir(&place).unwrap();
+        std::fs::create_dir(&run_dir).unwrap();
         announcement.update(&mut written, seen(false));
         assert!(!written.is_failing && written.seen == seen(false));
         let text = std::fs::read_to_string(&file).unwrap();

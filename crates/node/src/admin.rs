@@ -65,12 +65,12 @@ impl AdminServer {
     }
 
     async fn serve(self, mut listener: Box<dyn NetListener>, header_timeout: Duration) {
-        let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         // Dropping this future drops the `JoinSet`, which aborts the connection tasks and closes
         // their connections.
         let mut connections = tokio::task::JoinSet::new();
         loop {
-            let place = Arc::clone(&places)
+            let permit = Arc::clone(&permits)
                 .acquire_owned()
                 .await
                 .expect("the semaphore is never closed");
@@ -87,7 +87,7 @@ impl AdminServer {
             };
             let admin = self.clone();
             connections.spawn(async move {
-                let _place = place;
+                let _permit = permit;
                 let serving = admin.serve_connection(stream, header_timeout);
                 // Harmless: a client that exceeds the time limit is disconnected, as intended.
                 let _ = tokio::time::timeout(CONNECTION_LIMIT, serving).await;

@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn rejections_are_one_line_with_place_key_and_what_is_allowed() {
+    fn rejections_are_one_line_with_position_key_and_what_is_allowed() {
         assert_eq!(
             rejection("wait = \"1s\"\nwiat = \"2s\"\n"),
             "node.toml:2: unknown field `wiat`, expected `wait` or `cache`"

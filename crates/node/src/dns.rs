@@ -35,7 +35,7 @@ const CONCURRENT_MAX: usize = 64;
 const DATAGRAM_MAX_BYTES: usize = 4_096;
 /// The time that one upstream server has to respond.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
-/// The longest life of a client's TCP connection.
+/// The longest lifetime of a client's TCP connection.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a failed accept, which is usually a lack of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);

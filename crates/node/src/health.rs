@@ -76,7 +76,6 @@ impl Health {
     }
 
     fn state(&self) -> MutexGuard<'_, HealthState> {
-        // It is safe to ignore lock poisoning, because each method leaves the maps consistent.
         self.state.lock()
     }
 

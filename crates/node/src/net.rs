@@ -75,7 +75,7 @@ pub struct NetStream {
     /// flag, if there is one, records whether a TLS peer has already been logged.
     unheard: Option<Option<Arc<TlsMismatchLogFlag>>>,
     /// A server's slot for this connection. It is free again when the connection is dropped.
-    place: Option<OwnedSemaphorePermit>,
+    permit: Option<OwnedSemaphorePermit>,
     /// The bytes that [`Self::peek`] has read, which the next reads return.
     peeked: Bytes,
 }
@@ -89,7 +89,7 @@ impl NetStream {
             caller: Caller::Unknown,
             revocation: None,
             unheard: None,
-            place: None,
+            permit: None,
             peeked: Bytes::new(),
         }
     }
@@ -136,8 +136,8 @@ impl NetStream {
 
     /// Attaches a permit of the server's connection limit, which is released when the connection is
     /// dropped.
-    pub(crate) fn with_permit(mut self, place: OwnedSemaphorePermit) -> Self {
-        self.place = Some(place);
+    pub(crate) fn with_permit(mut self, permit: OwnedSemaphorePermit) -> Self {
+        self.permit = Some(permit);
         self
     }
 
@@ -170,7 +170,7 @@ impl fmt::Debug for NetStream {
         f.debug_struct("NetStream")
             .field("peer", &self.peer)
             .field("caller", &self.caller)
-            .field("place", &self.place)
+            .field("permit", &self.permit)
             .finish_non_exhaustive()
     }
 }

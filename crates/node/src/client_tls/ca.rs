@@ -23,7 +23,7 @@ use crate::credentials::derived;
 use crate::tls::set_validity;
 
 /// The lifetime of a server certificate.
-const LEAF_LIFE: Duration = Duration::from_secs(7 * 86_400);
+const LEAF_LIFETIME: Duration = Duration::from_secs(7 * 86_400);
 /// The maximum number of derived values that are tried as the key. One value in 2^32 is invalid.
 const CANDIDATES: u32 = 8;
 
@@ -135,7 +135,7 @@ impl EndpointCa {
             |host| vec![host.to_owned()],
         );
         let mut params = CertificateParams::new(names)?;
-        set_validity(&mut params, now_ms, LEAF_LIFE);
+        set_validity(&mut params, now_ms, LEAF_LIFETIME);
         params.serial_number = Some(serial(key.der_bytes(), &format!("{host:?} {now_ms}")));
         params.distinguished_name = organization();
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_above_the_limit_waits_for_a_place() {
+    async fn a_connection_above_the_limit_waits_for_a_permit() {
         let identity = of("c1");
         let options = ServerOptions {
             max_connections: 1,
@@ -295,7 +295,7 @@ mod tests {
         let mut second = HealthClient::new(open());
         let waiting = second.check(HealthCheckRequest::default());
         let late = with_deadline(waiting, Duration::from_millis(50)).await;
-        assert_eq!(late.expect_err("no place").code(), Code::DeadlineExceeded);
+        assert_eq!(late.expect_err("no permit").code(), Code::DeadlineExceeded);
         drop(first);
         let served = second.check(HealthCheckRequest::default());
         with_deadline(served, LONG).await.unwrap();

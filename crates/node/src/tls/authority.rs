@@ -24,7 +24,7 @@ use super::rejection::fingerprint;
 const SKEW: Duration = Duration::from_secs(300);
 /// The lifetime of a CA that Hearth generates: ten years. After that, an operator has to replace
 /// the CA.
-const CA_LIFE: Duration = Duration::from_secs(3_653 * 86_400);
+const CA_LIFETIME: Duration = Duration::from_secs(3_653 * 86_400);
 
 /// The reason why the CA could not be loaded or could not sign. The message never contains a
 /// private key.
@@ -70,9 +70,9 @@ fn moment(unix_ms: u64) -> OffsetDateTime {
     OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH)
 }
 
-pub(crate) fn set_validity(params: &mut CertificateParams, now_ms: u64, life: Duration) {
+pub(crate) fn set_validity(params: &mut CertificateParams, now_ms: u64, lifetime: Duration) {
     params.not_before = moment(now_ms) - SKEW;
-    params.not_after = moment(now_ms) + life;
+    params.not_after = moment(now_ms) + lifetime;
 }
 
 impl CertificateAuthority {
@@ -80,7 +80,7 @@ impl CertificateAuthority {
     pub fn generate(cluster: &str, now_ms: u64) -> Result<Self, AuthorityError> {
         let key = KeyPair::generate().map_err(sign_error)?;
         let mut params = CertificateParams::default();
-        set_validity(&mut params, now_ms, CA_LIFE);
+        set_validity(&mut params, now_ms, CA_LIFETIME);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.distinguished_name = DistinguishedName::new();
@@ -236,8 +236,8 @@ mod tests {
         let found = CertificateAuthority::from_bundle(&bundle, &new.key_pem()).unwrap();
         assert_eq!(found.fingerprint(), new.fingerprint());
         let name = NodeName::new("c", NodeRole::Worker, 7).unwrap();
-        let life = Duration::from_secs(3_000);
-        let credentials = found.issue(&bundle, &name, NOW, life).unwrap();
+        let lifetime = Duration::from_secs(3_000);
+        let credentials = found.issue(&bundle, &name, NOW, lifetime).unwrap();
         assert_eq!(credentials.name, name);
         assert_eq!(credentials.validity.not_after_ms, NOW + 3_000_000);
         assert_eq!(credentials.validity.not_before_ms, NOW - 300_000);

@@ -49,9 +49,9 @@ impl PendingHandshakes {
     /// Adds a new handshake. If there are too many, another handshake is aborted to make room.
     pub(super) fn begin(&mut self, caller: IpAddr, task: AbortHandle) {
         if self.0.len() >= HANDSHAKES_MAX
-            && let Some(place) = eviction_candidate(&self.0)
+            && let Some(index) = eviction_candidate(&self.0)
         {
-            self.0.remove(place).1.abort();
+            self.0.remove(index).1.abort();
         }
         self.0.push((caller, task));
     }
@@ -73,11 +73,11 @@ fn eviction_candidate<T>(handshakes: &[(IpAddr, T)]) -> Option<usize> {
 }
 
 /// Wraps the connection of a joining node, which has no certificate yet. The connection closes
-/// after `limit`, and holds the semaphore permit `place` until it is dropped.
+/// after `limit`, and holds the semaphore `permit` until it is dropped.
 pub(super) fn joining_connection(
     stream: impl Io,
     addr: SocketAddr,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
     limit: Duration,
 ) -> NetStream {
     let (reader, writer) = tokio::io::split(stream);
@@ -85,7 +85,7 @@ pub(super) fn joining_connection(
         reader: reader.take(GUEST_BYTES),
         end: Box::pin(tokio::time::sleep(limit)),
     };
-    let held = NetStream::new(tokio::io::join(reader, writer), addr).with_permit(place);
+    let held = NetStream::new(tokio::io::join(reader, writer), addr).with_permit(permit);
     // Wrap the stream a second time, because a `NetStream` holds only one permit and the server
     // attaches its own.
     NetStream::new(held, addr).with_caller(Caller::Joining)
@@ -148,22 +148,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_guest_may_say_little_and_not_stay_and_gives_its_place_back() {
-        let places = Arc::new(Semaphore::new(1));
+    async fn a_joining_connection_is_limited_and_releases_its_permit() {
+        let permits = Arc::new(Semaphore::new(1));
         for (output, limit, expected) in [
             (20_000, GUEST_LIMIT, GUEST_BYTES),
             (0, Duration::from_millis(1), 0),
         ] {
-            let place = Arc::clone(&places).try_acquire_owned().unwrap();
+            let permit = Arc::clone(&permits).try_acquire_owned().unwrap();
             let (mut client, server) = tokio::io::duplex(1 << 20);
-            let mut guest = joining_connection(server, (ip(1), 1).into(), place, limit);
+            let mut guest = joining_connection(server, (ip(1), 1).into(), permit, limit);
             client.write_all(&vec![0u8; output]).await.unwrap();
             let mut received = Vec::new();
             // The client's end is still open.
             guest.read_to_end(&mut received).await.unwrap();
             assert_eq!(received.len() as u64, expected);
-            assert_eq!(places.available_permits(), 0);
+            assert_eq!(permits.available_permits(), 0);
         }
-        assert_eq!(places.available_permits(), 1);
+        assert_eq!(permits.available_permits(), 1);
     }
 }

@@ -443,7 +443,7 @@ mod tests {
     use crate::net::{Caller, TcpNet};
 
     const NOW: u64 = 1_700_000_000_000;
-    const LIFE: Duration = Duration::from_secs(3_000);
+    const LIFETIME: Duration = Duration::from_secs(3_000);
     const LONG: Duration = Duration::from_secs(10);
 
     struct TlsFixture {
@@ -472,7 +472,7 @@ mod tests {
         fn issue(&self, cluster: &str, role: NodeRole) -> Credentials {
             let name = NodeName::new(cluster, role, 1).unwrap();
             let now = self.clock.unix_ms();
-            self.ca.issue(&self.bundle(), &name, now, LIFE).unwrap()
+            self.ca.issue(&self.bundle(), &name, now, LIFETIME).unwrap()
         }
 
         fn tls(&self, role: NodeRole) -> Tls {
@@ -813,7 +813,7 @@ mod tests {
         tls.reload();
         assert_eq!(tls.bundle(), Some(world.bundle()));
         let name = NodeName::new("c", NodeRole::Controller, 1).unwrap();
-        let renewed = other.issue(&bundle, &name, NOW, LIFE).unwrap();
+        let renewed = other.issue(&bundle, &name, NOW, LIFETIME).unwrap();
         renewed.save(dir_of(&files)).unwrap();
         tls.reload();
         assert_eq!(tls.bundle(), Some(bundle));

@@ -264,7 +264,7 @@ impl NetListener for TlsListener {
     // Harmless: `handshake` logs its rejections; a slow or evicted caller is only disconnected.
     async fn accept(&mut self) -> io::Result<NetStream> {
         loop {
-            let has_place = self.callers.has_capacity();
+            let has_capacity = self.callers.has_capacity();
             tokio::select! {
                 // Return finished handshakes before accepting new connections.
                 biased;
@@ -273,7 +273,7 @@ impl NetListener for TlsListener {
                         return Ok(stream);
                     }
                 }
-                accepted = self.plain.accept(), if has_place => {
+                accepted = self.plain.accept(), if has_capacity => {
                     let (stream, tls) = (accepted?, Arc::clone(&self.tls));
                     let (caller, guests) = (stream.peer().ip(), Arc::clone(&self.guests));
                     let task = self.handshakes.spawn(async move {
@@ -323,8 +323,8 @@ async fn handshake(
     match start.into_stream(config).into_fallible().await {
         Ok(stream) if is_joining => {
             // Harmless: the semaphore is never closed.
-            let place = guests.acquire_owned().await.ok()?;
-            Some(joining_connection(stream, addr, place, GUEST_LIMIT))
+            let permit = guests.acquire_owned().await.ok()?;
+            Some(joining_connection(stream, addr, permit, GUEST_LIMIT))
         }
         Ok(mut stream) => {
             stream.get_mut().1.set_buffer_limit(WRITE_BYTES);

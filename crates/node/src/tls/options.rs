@@ -178,7 +178,7 @@ join_token_file = ""
 join_at = []
 # Controllers alone: private key of one of the CAs, which signs for nodes that join and renew. Empty: this controller signs nothing.
 ca_key = ""
-# Controllers alone: life of the certificates it signs.
+# Controllers alone: lifetime of the certificates it signs.
 certificate_life = "30d"
 # How often changed files and changes of the cluster's trust are looked for.
 check_every = "10s"

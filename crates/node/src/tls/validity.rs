@@ -17,9 +17,9 @@ const RENEW_AFTER: (u64, u64) = (2, 3);
 impl Validity {
     /// Returns the time from which the certificate should be renewed: two thirds of its lifetime.
     pub fn renew_from_ms(&self) -> u64 {
-        let life = self.not_after_ms.saturating_sub(self.not_before_ms);
+        let lifetime = self.not_after_ms.saturating_sub(self.not_before_ms);
         let (share, of) = RENEW_AFTER;
-        self.not_before_ms.saturating_add(life / of * share)
+        self.not_before_ms.saturating_add(lifetime / of * share)
     }
 
     /// Whether the certificate should be renewed by now.
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_renewed_after_two_thirds_of_its_life() {
+    fn a_certificate_is_renewed_after_two_thirds_of_its_lifetime() {
         let validity = Validity {
             not_before_ms: 1_000,
             not_after_ms: 31_000,

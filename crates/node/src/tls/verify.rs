@@ -255,8 +255,8 @@ mod tests {
         /// Returns a certificate that was issued at `at_ms` and is valid for an hour.
         fn issue(&self, cluster: &str, role: NodeRole, at_ms: u64) -> Credentials {
             let name = NodeName::new(cluster, role, 1).unwrap();
-            let life = Duration::from_millis(HOUR);
-            self.ca.issue(&self.bundle, &name, at_ms, life).unwrap()
+            let lifetime = Duration::from_millis(HOUR);
+            self.ca.issue(&self.bundle, &name, at_ms, lifetime).unwrap()
         }
 
         fn verifier(&self, role: Option<NodeRole>) -> Verifier {
