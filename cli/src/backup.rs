@@ -150,7 +150,7 @@ pub(crate) fn temporary_path(file: &Path) -> anyhow::Result<PathBuf> {
     }
     let name = file
         .file_name()
-        .with_context(|| format!("{} is no file name", file.display()))?;
+        .with_context(|| format!("{} is not a file name", file.display()))?;
     let mut temporary = name.to_owned();
     temporary.push(format!(".{}.tmp", std::process::id()));
     Ok(file.with_file_name(temporary))
@@ -210,7 +210,10 @@ async fn receive(at: &MembersArgs, temporary: &Path, clock: &SharedClock) -> any
         let part = match with_deadline(parts.message(), SILENCE).await {
             Ok(None) => break,
             Ok(Some(message)) => message.part,
-            Err(status) => bail!("controller {addr} broke off: {}", status.message()),
+            Err(status) => bail!(
+                "controller {addr} stopped sending the backup: {}",
+                status.message()
+            ),
         };
         match part {
             Some(Part::Head(_)) => {}
@@ -222,7 +225,9 @@ async fn receive(at: &MembersArgs, temporary: &Path, clock: &SharedClock) -> any
                 // The size is not known in advance.
                 progress(done, 0);
             }
-            None => bail!("controller {addr} is of a later release"),
+            None => bail!(
+                "controller {addr} runs a later release: use the hearth executable of that release"
+            ),
         }
     }
     synced(&mut out)
@@ -426,7 +431,7 @@ fn advice(
     }
     if args.same_cluster {
         text.push_str(
-            "it has the id of the old cluster: no controller of that must ever run again; restart workers and gateways\n",
+            "it has the id of the old cluster, so never start the old controllers again; restart workers and gateways\n",
         );
     }
     text

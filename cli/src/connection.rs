@@ -119,7 +119,7 @@ impl GatewayConnection {
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-        let error = first_error.context("there is no way to connect")?;
+        let error = first_error.context("no connection could be opened")?;
         Err(error.context(format!("no Hearth gateway responds at {text}")))
     }
 

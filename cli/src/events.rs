@@ -113,7 +113,9 @@ async fn redrive_all(log: &mut MessageLogHandle, selection: &EventSelection) -> 
         if !wanted.is_empty() {
             redrive(log, &wanted).await?;
         } else if has_more {
-            bail!("{REDRIVEN} have failed again, and there are more: see why before you try again");
+            bail!(
+                "{REDRIVEN} have failed again, and there are more: fix the cause before you try again"
+            );
         } else if redriven.is_empty() {
             println!("no event has failed");
         }

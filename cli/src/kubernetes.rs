@@ -73,7 +73,10 @@ struct KubernetesApi {
 
 impl KubernetesApi {
     fn of_pod(service_account: &Path) -> anyhow::Result<Self> {
-        let var = |name| std::env::var(name).with_context(|| format!("{name}: not in a pod?"));
+        let var = |name| {
+            std::env::var(name)
+                .with_context(|| format!("{name} is not set: run this command in a Kubernetes pod"))
+        };
         let (host, port) = (
             var("KUBERNETES_SERVICE_HOST")?,
             var("KUBERNETES_SERVICE_PORT")?,
@@ -112,7 +115,7 @@ impl KubernetesApi {
             .header("content-type", "application/json")
             .body(secret.to_string());
         let response = request.send().await;
-        let response = response.with_context(|| format!("making the Secret {name}"))?;
+        let response = response.with_context(|| format!("creating the Secret {name}"))?;
         match response.status() {
             StatusCode::CREATED => println!("Secret {name}: created"),
             StatusCode::CONFLICT => println!("Secret {name}: exists, left as it is"),

@@ -111,8 +111,8 @@ pub(crate) async fn add(
     // Harmless: the timeout becomes the error below.
     done.ok().flatten().unwrap_or_else(|| {
         bail!(
-            "controller {} does not vote yet. What was begun goes on without this command: \
-             `hearth controllers list` shows it, and the command may be given again",
+            "controller {} does not vote yet. The change continues in the background: \
+             `hearth controllers list` shows its progress, and you can repeat this command",
             request.id
         )
     })

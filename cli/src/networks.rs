@@ -165,7 +165,7 @@ async fn change(
             ControlReply::Transacted(Ok(_)) => return read(&channel, &owner.account).await,
             ControlReply::Transacted(Err(conflict)) => {
                 if let Some(TransactionCheck::Unused(id)) = checks.get(conflict.check) {
-                    bail!("functions or their versions name {id}: change or delete them first");
+                    bail!("functions or their versions use {id}: change or delete them first");
                 }
             }
             other => bail!("a controller gave an unexpected response: {other:?}"),
@@ -197,7 +197,8 @@ fn table(networks: &AccountNetworks) -> String {
     }
     if text.is_empty() {
         let account = &networks.account;
-        text = format!("The account {account} has no networks. `hearth networks add` names one.\n");
+        text =
+            format!("The account {account} has no networks. `hearth networks add` creates one.\n");
     }
     text
 }

@@ -45,10 +45,13 @@ pub(crate) async fn drain(args: DrainArgs) -> anyhow::Result<()> {
         bail!("controller {addr} responded: {}", status.message());
     }
     if args.undo {
-        println!("{} {} takes work again", node.role, node.id);
+        println!("{} {} accepts work again", node.role, node.id);
         return Ok(());
     }
-    println!("{} {} finishes and takes no more", node.role, node.id);
+    println!(
+        "{} {} finishes its current work and accepts no new work",
+        node.role, node.id
+    );
     if !args.wait {
         return Ok(());
     }
@@ -99,7 +102,8 @@ async fn wait(
         return Ok(());
     }
     let seconds = limit.as_secs();
-    let left = left.with_context(|| format!("not known to be done within {seconds} s"))?;
+    let left = left
+        .with_context(|| format!("cannot confirm within {seconds} s that the node is drained"))?;
     bail!("{}", not_done(node, left, limit))
 }
 
@@ -107,11 +111,11 @@ fn not_done(node: &NodeSummary, left: RemainingWork, limit: Duration) -> String 
     let seconds = limit.as_secs();
     match left {
         RemainingWork::Unknown => format!(
-            "not done within {seconds} s: {} {} is silent, and what it still runs is not known; if its machine is lost, forget it",
+            "not done within {seconds} s: {} {} does not respond, so its remaining work is unknown; if its machine is lost, run `hearth forget`",
             node.role, node.id
         ),
         RemainingWork::Work | RemainingWork::Nothing => {
-            format!("not done within {seconds} s; it drains on")
+            format!("not done within {seconds} s; the node continues to drain")
         }
     }
 }
@@ -346,7 +350,7 @@ mod tests {
         };
         assert_eq!(left(&silent), RemainingWork::Unknown);
         let text = not_done(&silent, left(&silent), Duration::from_secs(9));
-        assert!(text.contains("worker 101 is silent"), "{text}");
+        assert!(text.contains("worker 101 does not respond"), "{text}");
         let mut without = ClusterSummary {
             leader: Some(1),
             applied: 7,

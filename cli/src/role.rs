@@ -79,7 +79,7 @@ pub(crate) async fn controller(args: RoleArgs) -> anyhow::Result<()> {
         _ => controller.shutdown().await,
     };
     if let Err(error) = ended {
-        warn!("the controller did not end cleanly: {error}");
+        warn!("the controller did not shut down cleanly: {error}");
     }
     telemetry.shutdown().await;
     outcome.map(drop)
@@ -386,7 +386,7 @@ fn reachable_addr(listen: &str, controllers: &[String]) -> anyhow::Result<Option
     // Prefer a non-loopback source address. A controller on the same machine may be configured with
     // a loopback address, which other machines cannot use.
     let own = ways.min_by_key(IpAddr::is_loopback).with_context(|| {
-        format!("no way to a controller is known, and so not where others reach this node, which listens on {listen}: name that in `advertise`")
+        format!("this node listens on {listen} and has no route to a controller, so its own address is unknown: set `advertise`")
     })?;
     Ok(Some(SocketAddr::new(own, listen.port()).to_string()))
 }

@@ -56,7 +56,7 @@ fn absolute(runtimes_dir: &Path) -> anyhow::Result<PathBuf> {
 async fn install(args: &InstallArgs) -> anyhow::Result<()> {
     let dir = absolute(&args.runtimes_dir)?;
     if args.image.is_some() && args.names.len() != 1 {
-        bail!("--image makes one runtime: give one name with it");
+        bail!("--image builds one runtime: give exactly one name");
     }
     let image_of = |name: &str| {
         let installed = || image::source(&dir, name).map(|source| source.reference);

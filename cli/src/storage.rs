@@ -127,7 +127,7 @@ async fn download(args: &StorageBackupArgs, temporary: &Path) -> anyhow::Result<
     let status = response.status();
     ensure!(
         status.is_success(),
-        "{address} is no storage node: it responded with {status}"
+        "{address} is not a storage node: it responded with {status}"
     );
     let stopped = || format!("{} stopped sending the backup; see its log", node());
     while let Some(chunk) = timeout(SILENCE, response.chunk())

@@ -97,7 +97,7 @@ impl OperatorStore {
         {
             ControlReply::Transacted(Ok(_)) => Ok(()),
             ControlReply::Transacted(Err(_)) => {
-                bail!("another request changed it meanwhile: try again")
+                bail!("another request changed it at the same time: try again")
             }
             other => bail!("a controller gave an unexpected response: {other:?}"),
         }

@@ -239,13 +239,13 @@ impl GatewayTarget {
             "Description": "Made by `hearth try`",
         });
         let created = self.call_lambda(Method::POST, "", input.to_string()).await;
-        let mut function = created.context("the gateway does not create a function")?;
+        let mut function = created.context("cannot create the function")?;
         let path = format!("/{name}/configuration");
         let waiting = async {
             while function["State"] == "Pending" {
                 tokio::time::sleep(CHECK_INTERVAL).await;
                 let found = self.call_lambda(Method::GET, &path, String::new()).await;
-                function = found.context("the gateway does not show the function")?;
+                function = found.context("cannot get the function")?;
             }
             anyhow::Ok(())
         };
@@ -267,7 +267,7 @@ impl GatewayTarget {
         let invoked = self
             .call_lambda(Method::POST, &path, EVENT.to_owned())
             .await;
-        let payload = invoked.context("the gateway does not invoke the function")?;
+        let payload = invoked.context("cannot invoke the function")?;
         if payload != serde_json::from_str::<Value>(EVENT)? {
             bail!("the function returned {payload}");
         }
@@ -281,10 +281,7 @@ impl GatewayTarget {
             .lambda(Method::DELETE, &path, String::new())
             .await?;
         let is_gone = status.is_success() || status == http::StatusCode::NOT_FOUND;
-        anyhow::ensure!(
-            is_gone,
-            "the gateway does not delete the function: {body}: {status}"
-        );
+        anyhow::ensure!(is_gone, "cannot delete the function: {body}: {status}");
         Ok(())
     }
 }

@@ -75,7 +75,7 @@ impl Month {
         // Harmless: the error shows the right form instead of the parser's text.
         let date = date
             .ok()
-            .with_context(|| format!("{text} is no month such as 2026-12"))?;
+            .with_context(|| format!("{text} is not a month; write for example 2026-12"))?;
         Self::containing(u64::try_from(
             date.midnight().assume_utc().unix_timestamp(),
         )?)

@@ -77,7 +77,7 @@ def test_a_drain_continues_while_its_controller_restarts(three):
             str(three.data_dir / "data"),
         ]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as drain:
-            assert "takes no more" in drain.stdout.readline()
+            assert "accepts no new work" in drain.stdout.readline()
             asked = three.nodes("controller")[0]
             os.kill(asked["pid"], signal.SIGKILL)
             assert "nothing left to do" in drain.stdout.read()

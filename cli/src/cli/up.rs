@@ -244,7 +244,7 @@ fn endpoint_for(text: &str) -> Result<(String, String), String> {
     let (service, url) = text.split_once('=').ok_or("give it as SERVICE=URL")?;
     if !["sqs", "sns", "s3", "events", "dynamodb", "kinesis"].contains(&service) {
         return Err(format!(
-            "there is no service {service:?}: sqs, sns, s3, events, dynamodb and kinesis are"
+            "there is no service {service:?}: choose sqs, sns, s3, events, dynamodb or kinesis"
         ));
     }
     Ok((service.to_owned(), url.to_owned()))

@@ -131,7 +131,7 @@ fn check_controllers(report: &mut Report, controllers: &[ControllerState], nodes
     }
     for (address, response) in &responses {
         let text = format!(
-            "that of {address} differs from this one by {} s",
+            "the clock of {address} differs from this one by {} s",
             response.skew_ms / 1_000
         );
         let fix = "synchronise both, for example with `timedatectl set-ntp true`";

@@ -123,10 +123,10 @@ fn check_certificate(report: &mut Report, node: &LocalNode, now_ms: u64) {
     let until = rfc3339(validity.not_after_ms);
     if !validity.is_valid(now_ms) {
         let from = rfc3339(validity.not_before_ms);
-        let text = format!("that of {node} is valid from {from} until {until} only");
+        let text = format!("the certificate of {node} is valid only from {from} until {until}");
         report.fail("certificates", text, format!("check the clock, or {fix}"));
     } else if validity.is_due(now_ms) {
-        let text = format!("that of {node} was not renewed, and expires at {until}");
+        let text = format!("the certificate of {node} was not renewed, and expires at {until}");
         let fix = format!("`journalctl -u {}` says why", systemd::unit(node.role));
         report.warn("certificates", text, fix);
     }

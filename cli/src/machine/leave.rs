@@ -71,7 +71,7 @@ pub(crate) async fn run(args: LeaveArgs) -> anyhow::Result<()> {
         .filter(|node| node.data_dir != super::data_path(node.role))
     {
         println!(
-            "Only {} remains, because it is not in the default place.",
+            "Only {} remains, because it is not in the default location.",
             node.data_dir.display()
         );
     }

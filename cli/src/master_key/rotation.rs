@@ -366,7 +366,7 @@ fn next_keys(
         return Ok(keys);
     }
     let next = keys.rotated(master, text);
-    let mut next = next.context("the cluster has had this key: choose a new one")?;
+    let mut next = next.context("the cluster has used this key before: choose a new one")?;
     if replaces_cluster_key {
         next.cluster = next.cluster.replaced(&NodeEnv::system().random);
     }

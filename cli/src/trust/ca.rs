@@ -63,7 +63,7 @@ impl CaDir {
         }
         if !self.bundle.exists() || !self.key.exists() {
             bail!(
-                "{} and {} belong together, and one of them is missing: bring it back from a backup, or take the other away for a new CA",
+                "{} and {} belong together, and one of them is missing: restore it from a backup, or delete the other to create a new CA",
                 self.bundle.display(),
                 self.key.display()
             );
@@ -94,7 +94,7 @@ impl CaDir {
         };
         if self.next.exists() && !is_foreign(&KeyPem::load(&self.next)?) {
             bail!(
-                "a replacement has begun already: {} is there",
+                "a replacement has begun already: {} exists",
                 self.next.display()
             );
         }
@@ -111,7 +111,7 @@ impl CaDir {
         let bundle = CaBundle::load(&self.bundle)?;
         if !self.next.exists() {
             bail!(
-                "no replacement has begun: {} is not there",
+                "no replacement has begun: {} does not exist",
                 self.next.display()
             );
         }
@@ -192,7 +192,7 @@ pub(crate) async fn run(command: &CaCommand) -> anyhow::Result<()> {
             credentials.save(out)?;
             let until = rfc3339(credentials.validity.not_after_ms);
             println!(
-                "{name}: {} is good until {until}",
+                "{name}: {} is valid until {until}",
                 out.join("node.pem").display()
             );
             Ok(())

@@ -79,7 +79,7 @@ pub(super) async fn run(
     let token: JoinTokenString = text.parse().with_context(|| path.display().to_string())?;
     let dir = options
         .own_dir(me.data_dir)
-        .context("tls.dir is needed: where the certificate is kept")?;
+        .context("set tls.dir to the directory for this node's certificate")?;
     let name = me.name()?;
     let request = CertificateSigningRequest::new(&name)?;
     let join_request = pb::JoinRequest {
@@ -131,8 +131,9 @@ async fn request_from_all(
                 Ok(signed) => return Ok(signed.into_inner()),
                 Err(status) if status.code() == Code::PermissionDenied => {
                     let (output, advice) = (status.message(), advice(me.role, me.id));
-                    let rejection =
-                        anyhow!("controller {addr} does not let this node in: {output}. {advice}");
+                    let rejection = anyhow!(
+                        "controller {addr} does not allow this node to join: {output}. {advice}"
+                    );
                     rejected = rejected.or(Some(rejection));
                 }
                 Err(status) => {
@@ -158,7 +159,7 @@ async fn request_from_all(
 /// know the id from an earlier incarnation of the node.
 fn advice(role: NodeRole, id: u64) -> String {
     let role = role.as_str();
-    format!("Make a new token for it with `hearth token create --role {role} --id {id}`")
+    format!("Create a new token for it with `hearth token create --role {role} --id {id}`")
 }
 
 #[cfg(test)]

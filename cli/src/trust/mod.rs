@@ -91,7 +91,7 @@ fn check_plaintext(options: &TlsOptions, me: &LocalNodeInfo<'_>) -> anyhow::Resu
     }
     bail!(
         "this node has no certificate, and {outside} is beyond this machine: join with a token (tls.join_token_file, \
-         `hearth token create`), name a certificate in [tls], or say tls.mode = \"off\" to let everybody on the network in"
+         `hearth token create`), name a certificate in [tls], or set tls.mode = \"off\" to trust everyone on the network"
     )
 }
 

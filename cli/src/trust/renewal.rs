@@ -115,7 +115,7 @@ impl CertificateRenewer {
         let own = me.own.iter().filter(|own| !me.controllers.contains(own));
         let dir: PathBuf = options
             .own_dir(me.data_dir)
-            .context("tls.dir is needed: where the certificate is kept")?;
+            .context("set tls.dir to the directory for this node's certificate")?;
         let mut keeper = Self {
             name: me.name()?,
             dir,

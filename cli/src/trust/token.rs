@@ -56,7 +56,10 @@ pub(crate) async fn run(command: TokenCommand) -> anyhow::Result<()> {
         Some(_) => println!("{}", token.reply.token),
         None => println!("{}", token.join_command()),
     }
-    eprintln!("good once, until {}", rfc3339(token.reply.expires_at_ms));
+    eprintln!(
+        "valid for one use, until {}",
+        rfc3339(token.reply.expires_at_ms)
+    );
     Ok(())
 }
 

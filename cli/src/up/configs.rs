@@ -305,7 +305,7 @@ fn overlay<T: Serialize + DeserializeOwned>(
     let mut tables: toml::Table = toml::from_str(text).context("reading TOML")?;
     let roles = [Role::Controller, Role::Worker, Role::Gateway].map(Role::as_str);
     if let Some(unknown) = tables.keys().find(|key| !roles.contains(&key.as_str())) {
-        bail!("there is no role {unknown:?}: controller, worker and gateway may be tables");
+        bail!("there is no role {unknown:?}: the tables are [controller], [worker] and [gateway]");
     }
     let Some(desired) = tables.remove(role.as_str()) else {
         return Ok(options);

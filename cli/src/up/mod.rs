@@ -333,7 +333,7 @@ fn explain_listen_error(
 ) -> anyhow::Error {
     match error {
         ListenError::InUse { addr } if !is_moved_by_listen => anyhow::anyhow!(
-            "{addr} is already in use, and it is that of {} {}: stop the process holding it, or write another port into cluster.json of the data dir",
+            "{addr} is already in use, and {} {} needs it: stop the process holding it, or write another port into cluster.json of the data dir",
             node.role.as_str(),
             node.id
         ),
@@ -375,7 +375,7 @@ async fn supervised(
     tokio::select! {
         () = supervisor.stop() => {}
         // The remaining child processes exit with this process.
-        Ok(()) = interrupted() => warn!("a second signal came; the running nodes are killed"),
+        Ok(()) = interrupted() => warn!("received a second signal; the running nodes are killed"),
     }
     outcome
 }

@@ -101,7 +101,7 @@ pub(crate) enum PlanError {
     #[error("--{0} {1}: at most 64 on one machine")]
     TooMany(&'static str, u16),
     #[error(
-        "{flag} {desired}: this data dir is of a cluster with {has}; leave the flag away or choose another --data-dir"
+        "{flag} {desired}: the cluster in this data directory has {has}; omit the flag or choose another --data-dir"
     )]
     Differs {
         flag: &'static str,

@@ -49,7 +49,7 @@ pub(crate) async fn run(
     gateway.shutdown().await;
     worker.shutdown().await;
     if let Err(error) = controller.shutdown().await {
-        warn!("the controller did not end cleanly: {error}");
+        warn!("the controller did not shut down cleanly: {error}");
     }
     outcome
 }

@@ -287,7 +287,7 @@ pub(super) async fn end_child(child: &mut Child, grace: Duration) {
     if tokio::time::timeout(grace, child.wait()).await.is_err() {
         warn!(
             pid = child.id(),
-            "the node did not end in time; it is killed"
+            "the node did not exit in time; it is killed"
         );
         // Harmless: the child may have exited just now.
         let _ = child.kill().await;

@@ -171,7 +171,7 @@ impl Health {
                 "alive".to_owned()
             } else {
                 format!(
-                    "no sign of life for {age_ms} ms, limit {} ms",
+                    "no heartbeat for {age_ms} ms, limit {} ms",
                     watchdog.limit_ms
                 )
             };

@@ -137,7 +137,7 @@ impl Shutdown {
                     _ = terminate.recv() => {}
                 }
                 if count > 0 {
-                    warn!("a second signal came; this node exits at once");
+                    warn!("received a second signal; this node exits at once");
                     crate::telemetry::flush_log();
                     std::process::exit(EXIT_INTERRUPTED);
                 }

@@ -54,7 +54,7 @@ pub async fn run(
         Err(_) => Err(format!("it took longer than {} s", limit.as_secs())),
         Ok(Err(error)) => Err(error.to_string()),
         Ok(Ok(status)) if status.success() => Ok(()),
-        Ok(Ok(status)) if message.is_empty() => Err(format!("it ended with {status}")),
+        Ok(Ok(status)) if message.is_empty() => Err(format!("it exited with {status}")),
         Ok(Ok(_)) => {
             let message = String::from_utf8_lossy(&message);
             let words: Vec<&str> = message

@@ -347,7 +347,7 @@ def test_foreign_and_expired_nodes_are_rejected_with_the_reason(tls_cluster, tmp
     controller_log = (tls_cluster.data_dir / "data" / "logs" / "controller-1.log").read_text
     cases = [
         ("a", 170, name, "does not know the CA", "unknown CA"),
-        ("b", 171, "elsewhere", "and this node is of the cluster `elsewhere`", None),
+        ("b", 171, "elsewhere", "but this node belongs to the cluster `elsewhere`", None),
         ("c", 172, name, "has expired", "expired at 20"),
     ]
     for directory, id, cluster, reason, logged in cases:
@@ -532,7 +532,7 @@ def test_a_ca_that_is_replaced_without_waiting_locks_nobody_out(tmp_path):
             cluster.data_dir / "data" / "logs" / f"controller-{node['id']}.log" for node in cluster.nodes("controller")
         ]
         until(
-            lambda: all("do not have the one that signed" in log.read_text() for log in logs),
+            lambda: all("do not include the one that signed" in log.read_text() for log in logs),
             "controllers keep the CA they are of",
         )
         # This one makes all its connections anew.

@@ -103,7 +103,7 @@ def test_try_shows_whether_a_cluster_works(cluster):
     assert not [
         f for f in cluster.client().list_functions()["Functions"] if f["FunctionName"].startswith("hearth-try-")
     ]
-    refused(hearth("try", "--gateway", gateway, env={**env, "HEARTH_SECRET_ACCESS_KEY": "wrong"}), "create a function")
+    refused(hearth("try", "--gateway", gateway, env={**env, "HEARTH_SECRET_ACCESS_KEY": "wrong"}), "create the function")
 
 
 def test_a_port_in_use_is_named(tmp_path):

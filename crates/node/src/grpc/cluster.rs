@@ -194,7 +194,7 @@ impl<S> ClusterIdCheckService<S> {
         }
         let own = self.identity.get().unwrap_or_default();
         Err(Status::failed_precondition(format!(
-            "the caller belongs to another cluster; this node is of `{own}`"
+            "the caller belongs to another cluster; this node belongs to `{own}`"
         )))
     }
 }

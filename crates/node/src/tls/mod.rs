@@ -74,7 +74,7 @@ pub enum TlsError {
     )]
     Credentials(#[source] CredentialsError),
     /// The certificate belongs to another node.
-    #[error("the certificate is of {found}, and this node is {expected}")]
+    #[error("the certificate belongs to {found}, but this node is {expected}")]
     Foreign {
         /// The name of this node.
         expected: Box<NodeName>,
@@ -84,7 +84,7 @@ pub enum TlsError {
     /// The new bundle lacks the CA of this node's certificate. An operator must not remove a CA
     /// before every node has a certificate from another CA.
     #[error(
-        "the CAs to trust do not have the one that signed this node's certificate: put it back into the file until every node is renewed"
+        "the trusted CAs do not include the one that signed this node's certificate: keep that CA in the file until every node is renewed"
     )]
     OwnCa,
     /// The TLS library rejected the certificate and key. The message contains no secret.
@@ -623,7 +623,7 @@ mod tests {
         let old = world.issue("c", NodeRole::Worker);
         for (shown, reason) in [
             (foreign, "does not know the CA"),
-            (other_cluster, "does not take this node"),
+            (other_cluster, "does not accept this node"),
         ] {
             let tls = Tls::from_credentials(shown, &world.clock()).unwrap();
             let status = call(&calling(&tls), addr).await;
@@ -643,7 +643,7 @@ mod tests {
         let caller = calling(&world.tls(NodeRole::Worker));
         let (addr, _served) = serve(&world.tls(NodeRole::Gateway)).await;
         let status = call(&caller, addr).await;
-        let reason = "it is hearth://c/gateway/1, and a controller was to be there";
+        let reason = "it is hearth://c/gateway/1, but a controller was expected";
         assert!(status.message().contains(reason), "{status}");
         let (addr, _served) = serve(&TlsFixture::new().tls(NodeRole::Controller)).await;
         let status = call(&caller, addr).await;

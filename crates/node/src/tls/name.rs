@@ -55,15 +55,15 @@ impl fmt::Display for NodeRole {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// The text is not a role.
-    #[error("`{0}` is not a role; there are controller, worker, gateway, storage and operator")]
+    #[error("`{0}` is not a role; choose controller, worker, gateway, storage or operator")]
     Role(String),
     /// The cluster id cannot be written into a certificate.
     #[error(
-        "the cluster id `{0}` must be 1 to 64 of the characters A-Z a-z 0-9 _ . - to stand in a certificate"
+        "the cluster id `{0}` must be 1 to 64 of the characters A-Z a-z 0-9 _ . - to be used in a certificate"
     )]
     Cluster(String),
     /// The text is not `hearth://CLUSTER/ROLE/ID`.
-    #[error("`{0}` does not name a node; hearth://CLUSTER/ROLE/ID would")]
+    #[error("`{0}` is not a node's name; the form is hearth://CLUSTER/ROLE/ID")]
     Uri(String),
 }
 

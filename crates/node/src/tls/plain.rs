@@ -27,7 +27,7 @@ pub(crate) fn is_tls(first: u8) -> Option<io::Error> {
              of its own or a join token ([tls])"
         }
         HANDSHAKE => {
-            "the caller speaks TLS, and this node plaintext: give it a certificate or a join token ([tls])"
+            "the caller speaks TLS, but this node has TLS off: give this node a certificate or a join token ([tls])"
         }
         _ => return None,
     };

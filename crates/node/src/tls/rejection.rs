@@ -20,13 +20,13 @@ pub enum CertificateRejection {
     #[error("its certificate expired at {}", rfc3339(*.0))]
     Expired(u64),
     /// The certificate is not valid yet. The clocks may differ.
-    #[error("its certificate is valid from {} only; are the clocks right?", rfc3339(*.0))]
+    #[error("its certificate is not valid before {}; are the clocks right?", rfc3339(*.0))]
     NotYetValid(u64),
     /// The certificate is not signed by a CA that this node trusts.
-    #[error("its certificate is of an unknown CA; does it belong to another cluster?")]
+    #[error("its certificate was signed by an unknown CA; does it belong to another cluster?")]
     UnknownCa,
     /// The peer belongs to another cluster.
-    #[error("it is {found}, and this node is of the cluster `{own}`")]
+    #[error("it is {found}, but this node belongs to the cluster `{own}`")]
     OtherCluster {
         /// The cluster of this node.
         own: String,
@@ -34,7 +34,7 @@ pub enum CertificateRejection {
         found: NodeName,
     },
     /// The peer has a different role from the one this node wanted to reach.
-    #[error("it is {found}, and a {expected} was to be there")]
+    #[error("it is {found}, but a {expected} was expected")]
     WrongRole {
         /// The role that this node called.
         expected: NodeRole,
@@ -42,7 +42,7 @@ pub enum CertificateRejection {
         found: NodeName,
     },
     /// The certificate names no node.
-    #[error("its certificate is of no node: {0}")]
+    #[error("its certificate does not name a node: {0}")]
     Nameless(String),
     /// Any other reason.
     #[error("its certificate is rejected: {0}")]
@@ -135,7 +135,7 @@ fn describe_alert(alert: AlertDescription, own: &str) -> String {
             "the peer does not know the CA of this node's certificate ({own}); does the peer belong to another cluster?"
         ),
         AlertDescription::CertificateUnknown => {
-            format!("the peer does not take this node ({own}) for one of its cluster")
+            format!("the peer does not accept this node ({own}) as a member of its cluster")
         }
         AlertDescription::CertificateRequired => {
             "the peer wants a certificate, and this node has none".to_owned()
@@ -154,7 +154,7 @@ pub(super) fn explain(error: &io::Error, own: &str) -> String {
             rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
                 "the peer does not speak TLS; is its tls.mode \"off\"?".to_owned()
             }
-            rustls::Error::NoCertificatesPresented => "it shows no certificate".to_owned(),
+            rustls::Error::NoCertificatesPresented => "it sent no certificate".to_owned(),
             other => format!("TLS failed: {other}"),
         };
     }

@@ -151,7 +151,9 @@ fn millis(now: UnixTime) -> u64 {
 /// Returns the error for TLS 1.2 signature checks, which are never needed because nodes speak only
 /// TLS 1.3.
 fn too_old<T>() -> Result<T, rustls::Error> {
-    Err(rustls::Error::General("TLS 1.2 is not spoken here".into()))
+    Err(rustls::Error::General(
+        "TLS 1.2 is not supported between nodes; use TLS 1.3".into(),
+    ))
 }
 
 impl ServerCertVerifier for Verifier {
