@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use hearth_core::names::{ENDPOINT_INFO_PATH, EndpointInfo};
-use hearth_node::client_tls::GATEWAY_SERVER_NAME;
+use hearth_node::client_tls::{GATEWAY_SERVER_NAME, is_certificate_error};
 use http::header::{HOST, HeaderValue};
 use reqwest::{Certificate, Url};
 
@@ -157,9 +157,10 @@ impl GatewayConnection {
         let request = http.get(format!("{origin}{ENDPOINT_INFO_PATH}"));
         let request = request.header(HOST, host.clone()).timeout(INFO_TIMEOUT);
         let response = request.send().await.map_err(|error| {
+            let is_untrusted = is_certificate_error(&error);
             let error = anyhow::Error::new(error.without_url());
             let cause = anyhow::anyhow!("{}", error.root_cause());
-            if format!("{error:#}").contains("certificate") {
+            if is_untrusted {
                 cause.context(TRUST_ADVICE)
             } else {
                 cause

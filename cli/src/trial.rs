@@ -13,7 +13,7 @@ use base64::engine::general_purpose::STANDARD;
 use hearth_aws_protocol::xml::first_text;
 use hearth_node::NodeEnv;
 use hearth_node::config::HumanDuration;
-use http::Method;
+use http::{Method, StatusCode};
 use serde_json::{Value, json};
 use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
@@ -103,6 +103,19 @@ pub(crate) async fn run(args: TryArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// An error response of Lambda's API.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}: {status}")]
+struct LambdaError {
+    status: StatusCode,
+    message: String,
+}
+
+fn is_bad_request(error: &anyhow::Error) -> bool {
+    let response = error.downcast_ref::<LambdaError>();
+    response.is_some_and(|response| response.status == StatusCode::BAD_REQUEST)
+}
+
 /// Returns the root credentials from Hearth's own environment variables, or else from the `AWS_*`
 /// variables that `hearth up` prints. The `AWS_*` variables may hold real AWS keys, so they are
 /// used only if `gateway` is the host of `AWS_ENDPOINT_URL`, for which they were set.
@@ -187,7 +200,8 @@ impl GatewayTarget {
             let message = output["message"]
                 .as_str()
                 .or_else(|| output["Message"].as_str());
-            bail!("{}: {status}", message.unwrap_or(&body));
+            let message = message.unwrap_or(&body).to_owned();
+            bail!(LambdaError { status, message });
         }
         Ok(output)
     }
@@ -212,7 +226,9 @@ impl GatewayTarget {
         let mut role = UNCHECKED_ROLE.to_owned();
         for _ in 1..CREATE_ATTEMPTS {
             match self.create(name, runtime, &role).await {
-                Err(error) if format!("{error:#}").contains("cannot be assumed by Lambda") => {}
+                // Lambda rejects an unusable role like any invalid parameter. If the cause is another
+                // one, the last attempt returns it.
+                Err(error) if is_bad_request(&error) => {}
                 created => return created,
             }
             if !*has_role {
@@ -280,7 +296,7 @@ impl GatewayTarget {
             .client
             .lambda(Method::DELETE, &path, String::new())
             .await?;
-        let is_gone = status.is_success() || status == http::StatusCode::NOT_FOUND;
+        let is_gone = status.is_success() || status == StatusCode::NOT_FOUND;
         anyhow::ensure!(is_gone, "cannot delete the function: {body}: {status}");
         Ok(())
     }

@@ -11,6 +11,9 @@ mod relay;
 mod server;
 pub mod trust_store;
 
+use std::error::Error;
+use std::io;
+
 pub use ca::EndpointCa;
 pub use relay::RelayConnector;
 pub use server::{CertificateFiles, ClientStream, ClientTlsError, ServerTls};
@@ -25,3 +28,31 @@ const RELAY_MARKER: u8 = 1;
 /// The server name for which every gateway has a certificate of the cluster's CA, whatever its
 /// address is. No public CA certifies it.
 pub const GATEWAY_SERVER_NAME: &str = "gateway.hearth.localhost";
+
+/// Whether a client's connection failed because it could not verify the server's certificate.
+pub fn is_certificate_error(error: &(dyn Error + 'static)) -> bool {
+    if let Some(tls) = error.downcast_ref::<rustls::Error>() {
+        return matches!(tls, rustls::Error::InvalidCertificate(_));
+    }
+    // `io::Error::source` skips the error that it wraps.
+    match error.downcast_ref::<io::Error>() {
+        Some(io) => io
+            .get_ref()
+            .is_some_and(|inner| is_certificate_error(inner)),
+        None => error.source().is_some_and(is_certificate_error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_error_is_found_by_its_type() {
+        let wrapped = |tls: rustls::Error| io::Error::other(io::Error::other(tls));
+        let unknown = rustls::CertificateError::UnknownIssuer;
+        assert!(is_certificate_error(&wrapped(unknown.into())));
+        assert!(!is_certificate_error(&wrapped(rustls::Error::DecryptError)));
+        assert!(!is_certificate_error(&io::Error::other("certificate")));
+    }
+}
