@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use hearth_core::control::{ControlReply, ControlRequest};
-use hearth_core::error::{Error, ErrorCode, NOT_DONE, Result};
+use hearth_core::error::{Error, ErrorCode, NOT_DONE, Result, UPGRADE_PENDING};
 use hearth_core::function::{CodeRef, Function};
 use hearth_core::ids::{AccountId, Digest, UnixMs};
 use hearth_core::limits;
@@ -441,9 +441,10 @@ fn propose_error(error: &ProposeError) -> Error {
         ),
         // These errors are transient, so gateways retry. That includes `Level`, because a new
         // cluster agrees on its command level within a moment.
-        ProposeError::Level { .. }
-        | ProposeError::NotLeader { .. }
-        | ProposeError::Unavailable(_) => {
+        ProposeError::Level { .. } => {
+            Error::new(ErrorCode::Unavailable, error.to_string()).with_reason(UPGRADE_PENDING)
+        }
+        ProposeError::NotLeader { .. } | ProposeError::Unavailable(_) => {
             Error::new(ErrorCode::Unavailable, error.to_string()).with_reason(NOT_DONE)
         }
         ProposeError::OutcomeUnknown(_) => Error::new(ErrorCode::Unavailable, error.to_string()),

@@ -2,8 +2,6 @@
 
 use std::path::PathBuf;
 
-use hearth_core::error::UPGRADE_FIRST;
-
 /// The reasons why a node could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -51,8 +49,7 @@ pub enum ProposeError {
     /// Some controller would not be able to read the command. Nothing happened.
     #[error(
         "this needs all controllers of a release with level {needed}, and they agree on level {agreed}: one is of an earlier \
-         release, or was not heard yet; {advice}",
-        advice = UPGRADE_FIRST
+         release, or was not heard yet; finish the upgrade first"
     )]
     Level {
         /// The level of the command.

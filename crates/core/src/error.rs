@@ -68,7 +68,7 @@ pub struct Error {
     /// The text for the user; AWS's own text if there is one.
     pub message: String,
     /// The machine-readable reason of a throttle
-    /// (`ReservedFunctionConcurrentInvocationLimitExceeded`), or [`NOT_DONE`].
+    /// (`ReservedFunctionConcurrentInvocationLimitExceeded`), [`NOT_DONE`] or [`UPGRADE_PENDING`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
@@ -84,7 +84,8 @@ impl Error {
     }
     /// Whether the error guarantees that the request had no effect, and a retry may succeed.
     pub fn is_not_done(&self) -> bool {
-        self.code == ErrorCode::Unavailable && self.reason.as_deref() == Some(NOT_DONE)
+        self.code == ErrorCode::Unavailable
+            && matches!(self.reason.as_deref(), Some(NOT_DONE | UPGRADE_PENDING))
     }
     /// Returns the same error with a reason.
     #[must_use]
@@ -98,9 +99,9 @@ impl Error {
 /// send the same request to another node.
 pub const NOT_DONE: &str = "NotDone";
 
-/// The suffix of the error message that is returned when a controller of an earlier release cannot
-/// parse an operation. Gateways recognize that error by this text.
-pub const UPGRADE_FIRST: &str = "finish the upgrade first";
+/// Reason of an [`ErrorCode::Unavailable`] for an operation that some controller cannot read until
+/// an upgrade is finished. Like [`NOT_DONE`], it guarantees that nothing happened.
+pub const UPGRADE_PENDING: &str = "UpgradePending";
 
 /// A result with this error.
 pub type Result<T, E = Error> = std::result::Result<T, E>;

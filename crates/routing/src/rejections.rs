@@ -1,6 +1,6 @@
 //! The error for a request that the controllers rejected each time until the deadline.
 
-use hearth_core::error::{Error, ErrorCode, UPGRADE_FIRST};
+use hearth_core::error::{Error, ErrorCode, UPGRADE_PENDING};
 use parking_lot::Mutex;
 
 /// Remembers whether the controllers rejected an operation because a cluster upgrade must finish
@@ -12,7 +12,7 @@ pub(crate) struct UpgradeRejections(Mutex<Option<String>>);
 
 impl UpgradeRejections {
     pub(crate) fn add(&self, rejection: Error) {
-        if rejection.message.ends_with(UPGRADE_FIRST) {
+        if rejection.reason.as_deref() == Some(UPGRADE_PENDING) {
             let mut reason = self.0.lock();
             *reason = Some(rejection.message);
         }
@@ -31,20 +31,24 @@ impl UpgradeRejections {
 
 #[cfg(test)]
 mod tests {
+    use hearth_core::error::NOT_DONE;
+
     use super::*;
 
     #[test]
     fn an_unfinished_upgrade_is_named_as_the_reason() {
-        let message = |reasons: &[&str]| {
+        let message = |errors: &[&Error]| {
             let rejections = UpgradeRejections::default();
-            for reason in reasons {
-                rejections.add(Error::new(ErrorCode::Unavailable, *reason));
+            for &error in errors {
+                rejections.add(error.clone());
             }
             rejections.into_error().message
         };
-        let upgrade = "this needs level 9; finish the upgrade first";
-        let election = "no leader took the command (last known: None)";
-        assert_eq!(message(&[upgrade, election]), upgrade);
-        assert_eq!(message(&[election]), "no controller responded in time");
+        let error = |text: &str| Error::new(ErrorCode::Unavailable, text);
+        let upgrade = error("this needs level 9").with_reason(UPGRADE_PENDING);
+        let election = error("no leader took the command").with_reason(NOT_DONE);
+        assert!(upgrade.is_not_done());
+        assert_eq!(message(&[&upgrade, &election]), upgrade.message);
+        assert_eq!(message(&[&election]), "no controller responded in time");
     }
 }
