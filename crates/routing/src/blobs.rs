@@ -90,6 +90,7 @@ impl BlobClient {
             .map(|part| pb::PutBlobRequest { part: Some(part) });
         let mut client = BlobsClient::new(channel);
         let put = tokio::time::timeout(TIMEOUT, client.put(parts)).await;
+        // Harmless: The timeout is returned as a status.
         put.unwrap_or_else(|_| Err(Status::deadline_exceeded("the blob was not stored in time")))?;
         Ok(())
     }

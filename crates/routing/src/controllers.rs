@@ -20,12 +20,13 @@ use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::ids::{AccountId, MonotonicMs};
 use hearth_node::NodeEnv;
 use hearth_node::grpc::ClusterChannel as Channel;
+use hearth_node::telemetry::admit_log_line;
 use hearth_proto::convert::{decode_response, encode_request};
 use hearth_proto::internal::v1 as pb;
 use pb::catalog_client::CatalogClient;
 use pb::control_client::ControlClient;
 use tonic::{Code, Status};
-use tracing::{debug, info};
+use tracing::{info, warn};
 
 use crate::channel::{Dialer, MESSAGE_MAX_BYTES};
 use crate::rejections::UpgradeRejections;
@@ -115,7 +116,9 @@ impl ControllerClient {
         }
         let of = |addr: &String| {
             let old = known.iter().find(|c| c.addr == *addr).cloned();
-            old.or_else(|| self.controller(addr).ok())
+            let log =
+                |status: &Status| warn!(%addr, %status, "a controller's address is not valid");
+            old.or_else(|| self.controller(addr).inspect_err(log).ok())
         };
         info!(controllers = ?expected, "the controllers' addresses changed");
         self.known
@@ -165,6 +168,7 @@ impl ControllerClient {
             Err(status) if is_no_response(status) => self.failed(controller),
             // An error response shows that the controller is reachable, but another controller may
             // succeed. So it is neither preferred nor avoided.
+            // Harmless: The caller handles the error.
             Err(_) => {}
         }
     }
@@ -227,6 +231,7 @@ impl ControllerClient {
         if let (Some(permit), Ok(Ok(_))) = (permit, &done) {
             permit.succeed();
         }
+        // Harmless: The timeout is returned as an error.
         done.unwrap_or_else(|_| Err(rejections.into_error()))
     }
 
@@ -251,7 +256,10 @@ impl ControllerClient {
                         return decode_response(&response);
                     }
                     Err(error) => {
-                        debug!(controller = controller.addr, %error, "an operation is retried");
+                        if let Some(suppressed) = admit_log_line("control call") {
+                            let controller = &controller.addr;
+                            info!(%controller, %error, suppressed, "an operation is retried");
+                        }
                         self.failed(&controller);
                     }
                 }
@@ -289,6 +297,7 @@ impl ControllerClient {
             let client = CatalogClient::new(controller.channel());
             let mut client = client.max_decoding_message_size(MESSAGE_MAX_BYTES);
             let response = tokio::time::timeout(timeout, client.event_sources(request)).await;
+            // Harmless: The timeout is handled as a status.
             let response =
                 response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time")));
             self.record_attempt(&controller, &response);
@@ -336,6 +345,7 @@ impl ControllerClient {
                 }
             }
         };
+        // Harmless: The timeout is returned as a status.
         tokio::time::timeout(CAPACITY_TIMEOUT, pending)
             .await
             .unwrap_or_else(|_| Err(Status::deadline_exceeded("no leader responded in time")))

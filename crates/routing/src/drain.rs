@@ -98,7 +98,7 @@ impl DrainHandle {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        // A client that is still connected at the end of the grace period loses its connection.
+        // Harmless: A client that is still connected after the grace period reconnects elsewhere.
         drop(tokio::time::timeout(grace, unused).await);
     }
 }

@@ -10,6 +10,7 @@ use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::function::FunctionConfig;
 use parking_lot::RwLock;
 use serde::Deserialize;
+use tracing::warn;
 
 use crate::invoke::{InvokeCall, InvokeError, InvokeOutcome};
 
@@ -42,7 +43,13 @@ impl DurableLimits {
     /// Returns the limits of a durable function. `None`: the function is not durable.
     pub(crate) fn from_config(config: &FunctionConfig) -> Option<Self> {
         let sent = config.other_fields.get(DURABLE_CONFIG)?;
-        Some(hearth_core::json::from_str(sent).unwrap_or_default())
+        match hearth_core::json::from_str(sent) {
+            Ok(limits) => Some(limits),
+            Err(error) => {
+                warn!(%error, "a stored DurableConfig is not valid; the default limits apply");
+                Some(Self::default())
+            }
+        }
     }
 }
 

@@ -14,11 +14,13 @@ use hearth_kit::messages::{
     OutgoingMessage, QueueCounts, QueueLease, SendReceipt, Target,
 };
 use hearth_node::grpc::ClusterChannel as Channel;
+use hearth_node::telemetry::admit_log_line;
 use hearth_proto::internal::v1 as pb;
 use hearth_proto::status::from_status;
 use pb::message_log_client::MessageLogClient;
 use serde::Serialize;
 use tonic::{Code, Response, Status};
+use tracing::info;
 
 use crate::channel::MESSAGE_MAX_BYTES;
 use crate::controllers::ControllerClient;
@@ -86,7 +88,9 @@ impl MessageLog {
         }
         if !changes.is_empty() {
             // If this fails, the messages are due again when their leases expire.
-            drop(self.change(group, &changes).await);
+            if let Err(error) = self.change(group, &changes).await {
+                log_failure(&error);
+            }
         }
         leased
     }
@@ -147,6 +151,7 @@ impl MessageLog {
                 for controller in self.controllers.in_order() {
                     let request = call(client(controller.channel()));
                     let response = tokio::time::timeout(ATTEMPT_TIMEOUT, request).await;
+                    // Harmless: The timeout is handled as a status.
                     let response = response.unwrap_or_else(|_| Err(late()));
                     self.controllers.record_attempt(&controller, &response);
                     match response {
@@ -154,12 +159,13 @@ impl MessageLog {
                         Err(status) if !is_retryable(&status) => {
                             return Err(rejection_error(&status));
                         }
-                        Err(_) => {}
+                        Err(status) => log_failure(&status),
                     }
                 }
                 tokio::time::sleep(ROUND_PAUSE).await;
             }
         };
+        // Harmless: The timeout is returned as an error.
         tokio::time::timeout(self.timeout, pending)
             .await
             .unwrap_or_else(|_| {
@@ -298,6 +304,12 @@ fn late() -> Status {
     Status::deadline_exceeded("no response in time")
 }
 
+fn log_failure(error: &impl std::fmt::Display) {
+    if let Some(suppressed) = admit_log_line("message log") {
+        info!(%error, suppressed, "a request to the message log failed");
+    }
+}
+
 /// Collects the items that a stream yields within `limit`, and returns an error only if there were
 /// none. Partial results must not be discarded, because those messages are leased to this gateway
 /// and no other gateway gets them.
@@ -317,10 +329,13 @@ where
         Ok::<(), Status>(())
     };
     let completed = tokio::time::timeout(limit, taking).await;
+    // Harmless: The timeout is handled as a status.
     match completed.unwrap_or_else(|_| Err(late())) {
-        Err(status) if came.is_empty() => Err(status),
-        Ok(()) | Err(_) => Ok(came),
+        Err(status) if came.is_empty() => return Err(status),
+        Err(status) => log_failure(&status),
+        Ok(()) => {}
     }
+    Ok(came)
 }
 
 fn leased(leased: pb::LeasedMessage) -> Result<QueueLease> {

@@ -124,6 +124,7 @@ impl Routing {
         } = &self.functions;
         // Set the address before the catalog watch starts. No stream to a worker can be open before
         // then, so every worker gets the address.
+        // Harmless: It fails only in a second call, and the first address then stays.
         let _ = invoker.client_endpoint.set((addr.clone(), endpoint_info));
         let watching = catalog::watch(
             CatalogWatcher {

@@ -79,7 +79,7 @@ impl WriteScheduler {
         };
         if let Some(queue) = queue {
             let waiting = Box::pin(self.wait_for_room(&queue, account, bytes));
-            // A write that has waited for the longest time is sent anyway.
+            // Harmless: A write that has waited for the longest time is sent anyway.
             let _ = tokio::time::timeout(Duration::from_micros(WAIT_MAX_US), waiting).await;
         }
         self.state().window.start(account, bytes);
@@ -96,6 +96,7 @@ impl WriteScheduler {
                 return;
             };
             // No wake-up is lost, because `completed` remembers one that came after the check.
+            // Harmless: After a timeout, the loop checks the window again.
             let _ = tokio::time::timeout(delay, queue.completed.notified()).await;
         }
     }

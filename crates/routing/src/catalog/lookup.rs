@@ -113,6 +113,7 @@ impl FunctionLookup {
         match tokio::time::timeout(PENDING_WAIT, request).await {
             Ok(Ok(record)) => Ok(record),
             Ok(Err(error)) if error.code == ErrorCode::NotFound => Err(error),
+            // Harmless: The caller continues with the pending record, and the next one asks again.
             Ok(Err(_)) | Err(_) => Ok(known),
         }
     }
@@ -184,8 +185,7 @@ impl FunctionLookup {
     /// Asks a controller for the function even if the catalog has it, so that the catalog gets its
     /// current state.
     pub async fn refresh(&self, key: &FunctionKey) {
-        // Ignore a failed query, because the next catalog update delivers the function's state
-        // anyway.
+        // Harmless: The next catalog update delivers the function's state anyway.
         drop(self.start_query(key).await);
     }
 
@@ -277,6 +277,7 @@ impl LookupWaiter<'_> {
                 Err(error) if error.code == ErrorCode::NotFound => Some(LookupState::Missing {
                     until: now.plus(MISSING_TTL_MS),
                 }),
+                // Harmless: The callers get the error. It is only not cached.
                 Err(_) => None,
             };
             slots.remove(self.key);

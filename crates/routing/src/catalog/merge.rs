@@ -181,7 +181,7 @@ impl Catalog {
             stays
         });
         self.index_urls(touched);
-        // `set` fails after the first snapshot because the value is already set, which is harmless.
+        // Harmless: It fails only after the first snapshot, when the value is already set.
         let _ = self.first_snapshot.set(());
     }
 }

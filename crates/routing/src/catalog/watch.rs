@@ -14,11 +14,12 @@ use hearth_core::staleness::ControllerFailover;
 use hearth_core::store::{ChangedDocument, DocumentType as _};
 use hearth_kit::{Mirror, Update};
 use hearth_node::health::Health;
+use hearth_node::telemetry::admit_log_line;
 use hearth_proto::convert::decode_function;
 use hearth_proto::internal::v1 as pb;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 use super::{Catalog, FunctionKey};
 use crate::controllers::ControllerClient;
@@ -114,7 +115,9 @@ pub(crate) async fn run(watching: CatalogWatcher, token: CancellationToken) {
                 is_known = true;
             }
             Err(status) => {
-                debug!(%status, "the catalog stream closed");
+                if let Some(suppressed) = admit_log_line("catalog watch") {
+                    info!(%status, suppressed, "the catalog stream cannot be opened");
+                }
                 backoff = BACKOFF.after(backoff);
             }
         }
@@ -160,7 +163,10 @@ impl CatalogWatcher {
                 Ok(Some(update)) => update,
                 Ok(None) if was_complete => return Ok(()),
                 Ok(None) => return Err(Status::unavailable("the controller closed the watch")),
-                Err(_) if was_complete => return Ok(()),
+                Err(status) if was_complete => {
+                    info!(%status, "the catalog stream was lost");
+                    return Ok(());
+                }
                 Err(status) => return Err(status),
             };
             if update.restart {

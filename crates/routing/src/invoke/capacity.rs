@@ -10,9 +10,11 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use hearth_core::ids::{MonotonicMs, NodeId, PoolKey, VersionKey};
 use hearth_node::clock::SharedClock;
+use hearth_node::telemetry::admit_log_line;
 use hearth_proto::internal::v1 as pb;
 use parking_lot::{Mutex, MutexGuard};
 use pb::need_capacity_reply::Outcome as Said;
+use tracing::info;
 
 use super::queue::PermitRequest;
 use crate::controllers::ControllerClient;
@@ -188,7 +190,12 @@ impl CapacityClient {
         let requesting = async move {
             match controllers.need_capacity(request).await {
                 Ok(reply) => outcome(reply),
-                Err(_) => CapacityOutcome::Unreachable,
+                Err(status) => {
+                    if let Some(suppressed) = admit_log_line("capacity request") {
+                        info!(%status, suppressed, "a request for capacity failed");
+                    }
+                    CapacityOutcome::Unreachable
+                }
             }
         };
         requesting.boxed().shared()

@@ -141,8 +141,7 @@ impl Outbox {
 
     /// Tells the worker that no client waits for an invocation any more.
     pub(crate) fn cancel(&self, id: u64) {
-        // Ignore a failed push. A worker that accepts no frames is soon dropped, along with all
-        // invocations on its stream.
+        // Harmless: A worker that accepts no frames is soon dropped, with all its invocations.
         let _ = self.push(Frame::Cancel(Cancel { id }));
     }
 
@@ -172,7 +171,7 @@ fn split_invoke(mut invoke: Invoke, items: &mut VecDeque<OutboxItem>) -> Frame {
         .payload
         .split_off(invoke.payload.len().min(FRAME_BYTES));
     invoke.last = rest.is_empty();
-    invoke.rest_bytes = u32::try_from(rest.len()).unwrap_or_default();
+    invoke.rest_bytes = u32::try_from(rest.len()).unwrap_or(u32::MAX);
     if !rest.is_empty() {
         items.push_back(OutboxItem::Rest {
             id: invoke.id,

@@ -207,7 +207,7 @@ impl Invoker {
         let lookups = Arc::clone(&self.parts.lookups);
         let function = FunctionKey::new(&version.account, &version.function);
         self.parts.shutdown.spawn("function lookup", async move {
-            // If there is no response, the query is repeated as long as invocations wait.
+            // Harmless: The query is repeated as long as invocations wait.
             let _ = tokio::time::timeout(REFRESH_TIMEOUT, lookups.refresh(&function)).await;
         });
     }

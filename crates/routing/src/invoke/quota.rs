@@ -67,6 +67,7 @@ impl RateLimiter {
         let mut wait = 0;
         let one = |full_at| {
             let taken = rate.take(full_at, nanos(now), 1);
+            // Harmless: The rejection is returned through `wait`.
             taken.map_err(|rejected| wait = rejected.wait).ok()
         };
         let taken = self.full_at.fetch_update(Relaxed, Relaxed, one);
@@ -76,6 +77,7 @@ impl RateLimiter {
     fn update(&self, change: impl Fn(Rate, Nanos) -> Nanos) {
         if let Some(rate) = self.rate() {
             let changed = |full_at| Some(change(rate, full_at));
+            // Harmless: The update cannot fail, because `changed` never returns `None`.
             let _ = self.full_at.fetch_update(Relaxed, Relaxed, changed);
         }
     }

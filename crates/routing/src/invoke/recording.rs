@@ -42,6 +42,7 @@ impl VersionTelemetry {
     pub(crate) fn new(function: &Function, config: &FunctionConfig) -> Self {
         let (name, group) = (&function.name, LoggingConfig::from_config(config).group);
         let log_group = GroupName::configured_or_default(name, group.as_deref());
+        // Harmless: For an invalid name, workers also write to the function's default group.
         let log_group = log_group.unwrap_or_else(|_| GroupName::for_function(name));
         let tracing = config.other_fields.get("TracingConfig");
         let is_traced = tracing.is_some_and(|json| json.contains("\"Active\""));
@@ -50,7 +51,7 @@ impl VersionTelemetry {
             .iter()
             .filter(|(key, _)| *key != PayloadPolicy::TAG)
             .collect();
-        let digest = Sha256::digest(serde_json::to_vec(&tags).unwrap_or_default());
+        let digest = Sha256::digest(serde_json::to_vec(&tags).expect("tags are strings"));
         Self {
             tags_digest: hex::encode(&digest[..8]),
             stream: RecordStream::new(name, &log_group),
@@ -196,6 +197,7 @@ impl<'a> Recording<'a> {
             Some(Err(InvokeError::Throttled { .. } | InvokeError::Limited { .. })) => {
                 Outcome::Throttled
             }
+            // Harmless: the caller gets the error, and this only classifies it.
             Some(Err(_)) => Outcome::PlatformError,
         }
     }
@@ -276,6 +278,7 @@ impl<'a> Recording<'a> {
                 .push(&entry.key.account, &telemetry.stream, record)
         };
         if telemetry.payloads.includes(has_failed) {
+            // Harmless: The record has the error. A failed attempt has no payload.
             let response = result.and_then(|result| Some(&result.as_ref().ok()?.payload));
             for (is_response, bytes) in [(false, Some(&self.call.payload)), (true, response)] {
                 // A streamed response is empty here.

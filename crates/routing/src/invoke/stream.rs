@@ -13,12 +13,13 @@ use hearth_core::ids::{Incarnation, MonotonicMs, PoolKey, VersionKey};
 use hearth_core::worker_health::{HeartbeatInterval, ResponseStats};
 use hearth_link::{IncomingFrames, SILENCE_MAX, Transport};
 use hearth_node::shutdown::Shutdown;
+use hearth_node::telemetry::admit_log_line;
 use hearth_proto::convert::required_version;
 use hearth_proto::internal::v1 as pb;
 use pb::gateway_frame::Frame;
 use pb::worker_frame::Frame as FromWorker;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info};
+use tracing::{info, warn};
 
 use super::Invoker;
 use super::outbox::OutboxStream;
@@ -45,8 +46,10 @@ pub(super) async fn run(invoker: Arc<Invoker>, worker: Arc<Worker>, token: Cance
         tokio::select! {
             () = token.cancelled() => break,
             end = exchange(&invoker, &worker, &mut known) => {
-                if let Err(error) = end {
-                    debug!(worker = %worker.id, addr = worker.addr, %error, "the stream to a worker failed");
+                if let Err(error) = end
+                    && let Some(suppressed) = admit_log_line(("worker stream", worker.id.0))
+                {
+                    info!(worker = %worker.id, addr = worker.addr, %error, suppressed, "the stream to a worker failed");
                 }
             }
         }
@@ -172,7 +175,7 @@ fn on_heartbeat(invoker: &Invoker, worker: &Worker, sent_at_ms: u64) {
         sent_at_ms,
         interval_ms: interval.interval_ms,
     });
-    // Ignore a failed push: a worker that accepts no frames should not have its lease renewed.
+    // Harmless: A worker that accepts no frames should not have its lease renewed.
     let _ = worker.outbox.push(response);
     invoker.heartbeats.notify_waiters();
 }
@@ -215,7 +218,8 @@ pub(super) fn on_load(
     }
     let mut named = HashSet::new();
     for version in &load.versions {
-        let Ok(key) = required_version(version.version.as_ref()) else {
+        let key = required_version(version.version.as_ref());
+        let Ok(key) = key.inspect_err(|error| log_invalid_version(worker, error)) else {
             continue;
         };
         let free = FreeSandboxes {
@@ -239,6 +243,12 @@ pub(super) fn on_load(
     invoker.wake_waiting();
 }
 
+fn log_invalid_version(worker: &Worker, error: &impl std::fmt::Display) {
+    if let Some(suppressed) = admit_log_line("invalid version") {
+        warn!(worker = %worker.id, %error, suppressed, "a worker reported an invalid version");
+    }
+}
+
 fn on_start_rejected(
     invoker: &Arc<Invoker>,
     worker: &Arc<Worker>,
@@ -246,7 +256,8 @@ fn on_start_rejected(
     now: MonotonicMs,
 ) {
     use pb::start_rejection::Reason;
-    let Ok(key) = required_version(rejected.version.as_ref()) else {
+    let key = required_version(rejected.version.as_ref());
+    let Ok(key) = key.inspect_err(|error| log_invalid_version(worker, error)) else {
         return;
     };
     let why = match rejected.reason() {

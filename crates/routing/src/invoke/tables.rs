@@ -35,6 +35,7 @@ pub(crate) struct PoolSlot {
 
 /// Subtracts one, but not below zero.
 fn decrement(counter: &AtomicU32) {
+    // Harmless: It fails only at zero, where the counter stays.
     let _ = counter.fetch_update(Relaxed, Relaxed, |n| n.checked_sub(1));
 }
 
@@ -66,6 +67,7 @@ impl PoolSlot {
 
     /// Records that the worker did not admit an invocation that was sent.
     pub(crate) fn on_not_admitted(&self) {
+        // Harmless: It fails only at zero, where the counter stays.
         let _ = self
             .local
             .fetch_update(Relaxed, Relaxed, |n| n.checked_sub(1));

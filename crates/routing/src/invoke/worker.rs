@@ -70,7 +70,7 @@ struct PendingInvocation {
 
 impl PendingInvocation {
     fn respond(self, result: Result<WorkerReply, AttemptFailure>) {
-        // Sending fails if the caller has already left, which is harmless.
+        // Harmless: Sending fails only if the caller has already left.
         let _ = self.reply.send(result);
     }
 }
@@ -206,6 +206,7 @@ impl Worker {
     /// Asks the worker to start sandboxes. If the worker is not connected, the request is dropped
     /// and the queue repeats it later.
     pub(crate) fn start_sandboxes(&self, request: pb::StartSandboxes) {
+        // Harmless: The queue repeats the request as long as invocations wait.
         let _ = self.outbox.push(Frame::Start(request));
     }
 

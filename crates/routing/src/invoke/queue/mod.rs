@@ -235,6 +235,7 @@ impl VersionQueue {
         {
             return AcquireResult::Slot(picked.promise(self));
         }
+        // Harmless: `enqueue` fails only if the queue is full, and the caller is then throttled.
         let ticket = if again {
             state.tickets.enqueue_first(deadline, is_async)
         } else if let Some(error) = state.rejection(is_async, deadline, now) {
