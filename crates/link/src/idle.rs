@@ -114,6 +114,7 @@ impl RecordParser {
             match self.header[..] {
                 [NOTICE, ref count @ ..] => match count.try_into() {
                     Ok(count) => self.received = u64::from_be_bytes(count),
+                    // Harmless: The notice is not complete yet, and the loop reads its other bytes.
                     Err(_) => continue,
                 },
                 [_, _, _, high, low] => self.body_left = u16::from_be_bytes([high, low]).into(),

@@ -96,7 +96,7 @@ impl<In: Message + Default + 'static, Out: Message + Unpin + 'static> Link<In, O
                 (frames::read(reader, timeout), writer.boxed())
             }
             Carrier::Memory(incoming, peer) => {
-                // If the peer is gone, the incoming stream is empty.
+                // Harmless: If the peer is gone, the incoming stream is empty.
                 let _ = peer.send(outgoing);
                 let incoming = incoming.map(stream::iter).flatten_stream().flatten();
                 let incoming = incoming.then(|frame| async {

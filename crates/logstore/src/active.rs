@@ -49,7 +49,7 @@ impl ActiveSegment {
         let mut out = BytesMut::new();
         header.put(&mut out);
         if let Err(error) = file.write_all_at(&out, 0) {
-            // Remove the partial file, so that it does not use space if the disk is full.
+            // Harmless: The write's error is returned. The removal only frees space on a full disk.
             let _ = std::fs::remove_file(&path);
             return Err(error);
         }

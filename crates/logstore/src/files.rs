@@ -58,6 +58,7 @@ pub(crate) fn seal(
 pub(crate) fn delete(root: &Path, path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        // Harmless: The only error left is that the file is already gone.
         Ok(()) | Err(_) => {}
     }
     let folders = path.ancestors().skip(1);

@@ -58,6 +58,7 @@ pub(crate) fn name_of(folders: &[String]) -> Option<GroupName> {
     }
     encoded.push_str(last);
     let name = percent_decode_str(&encoded).decode_utf8().ok()?;
+    // Harmless: Recovery warns about a folder that is not the name of a group.
     (utf8_percent_encode(&name, ESCAPED).to_string() == encoded)
         .then(|| GroupName::from_stored(&name).ok())
         .flatten()

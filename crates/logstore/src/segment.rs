@@ -135,7 +135,9 @@ impl SegmentRecord {
             label: unit,
             // The bits of positive floating-point numbers sort as the numbers do.
             version: stats.count.to_bits(),
-            value: serde_json::to_vec(stats).unwrap_or_default().into(),
+            value: serde_json::to_vec(stats)
+                .expect("statistics are only numbers")
+                .into(),
         }
     }
 

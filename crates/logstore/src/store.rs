@@ -229,7 +229,7 @@ impl LogStore {
         }
         self.shared().queue.hurry();
         let done = written.wait_for(|written| *written >= appended);
-        // A timeout is not an error: the reader then sees only the events written so far.
+        // Harmless: After a timeout, the reader sees the events that were written so far.
         let _ = tokio::time::timeout(FLUSHED_WITHIN, done).await;
     }
 

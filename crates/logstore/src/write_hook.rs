@@ -17,6 +17,7 @@ impl fmt::Debug for BeforeWriteHook {
 impl BeforeWriteHook {
     /// Sets the hook. Only the first call has an effect.
     pub(crate) fn set(&self, work: impl Fn() + Send + Sync + 'static) {
+        // Harmless: It fails only if the hook is already set.
         let _ = self.0.set(Box::new(work));
     }
 

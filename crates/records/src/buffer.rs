@@ -78,6 +78,7 @@ impl RecordBuffer {
 
     /// Sets the function that sees each record when it leaves the buffer. Only the first call counts.
     pub fn set_observer(&self, observer: impl Fn(&AccountId, &Record) + Send + Sync + 'static) {
+        // Harmless: It fails only if the observer is already set.
         let _ = self.observer.set(Box::new(observer));
     }
 

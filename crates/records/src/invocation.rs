@@ -130,6 +130,7 @@ impl ErrorSummary {
     pub fn from_response(trigger: &Trigger, response: &[u8]) -> Option<Self> {
         let parse = || {
             let response = Some(response).filter(|all| all.len() <= ERROR_DOCUMENT_MAX_BYTES);
+            // Harmless: A handler may return any bytes. Only JSON can report a failure.
             hearth_core::json::from_slice::<Value>(response?).ok()
         };
         match trigger.kind.as_str() {
@@ -153,6 +154,7 @@ impl ErrorSummary {
     /// Reads a function's error document. Its other members are payload, and are left out.
     pub fn from_document(document: &[u8]) -> Self {
         let document = Some(document).filter(|all| all.len() <= ERROR_DOCUMENT_MAX_BYTES);
+        // Harmless: A runtime may send any bytes. The failure is then recorded as `Unhandled`.
         let value = document.and_then(|all| hearth_core::json::from_slice(all).ok());
         let value: Value = value.unwrap_or_default();
         let message = value["errorMessage"].as_str().unwrap_or_default();

@@ -136,6 +136,7 @@ pub fn mask_attribute(name: &str, value: &mut String) {
 }
 
 /// Masks JSON, Base64 or plain text. Returns `None` if there is no secret.
+// Harmless: The parsers only detect the format. Other text is masked as plain text.
 fn mask_document(text: &str, encodings: u8) -> Option<String> {
     if let Some(inner) = encodings.checked_sub(1) {
         if text.trim_start().starts_with(['{', '[', '"'])

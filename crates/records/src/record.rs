@@ -107,6 +107,7 @@ impl Record {
     /// Parses the message of a log event. Returns `None` for the store's own notices, and for
     /// records that only a later release can read.
     pub fn decode(message: &[u8]) -> Option<Self> {
+        // Harmless: Notices are plain text, and the log store itself detects damaged events.
         hearth_core::json::from_slice(message).ok()
     }
 

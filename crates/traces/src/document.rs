@@ -25,6 +25,7 @@ pub fn to_document(record: &Record, scope: ArnScope<'_>) -> Option<Value> {
         Record::Invocation(one) if one.trace.sampled => Some(invocation(one, scope)),
         Record::Call(one) if one.trace.sampled => Some(call(one)),
         Record::Span(one) => match one.format {
+            // Harmless: The document was serialized from a value that this parser had accepted.
             SpanFormat::XRay => hearth_core::json::from_str(&one.document)
                 .ok()
                 .filter(Value::is_object),

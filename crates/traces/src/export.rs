@@ -88,6 +88,7 @@ pub struct Exporter {
 impl Exporter {
     /// Returns `None` without a valid URL. The node's telemetry rejects an invalid one earlier.
     pub fn new(url: Option<&str>, region: &str) -> Option<Self> {
+        // Harmless: A node with an invalid URL does not start.
         let endpoint = Endpoint::from_shared(url?.to_owned()).ok()?;
         Some(Self {
             endpoint: endpoint.connect_timeout(TIMEOUT),
@@ -118,7 +119,9 @@ impl Exporter {
             () = stop => {}
             () = periodically => {}
         }
-        drop(timeout(FLUSH_TIMEOUT, self.drain(&client)).await);
+        if timeout(FLUSH_TIMEOUT, self.drain(&client)).await.is_err() {
+            warn!("the last spans were not exported: the collector did not respond in time");
+        }
     }
 
     async fn drain(&self, client: &TraceServiceClient<Channel>) {
@@ -159,6 +162,7 @@ async fn send(
         let status = match timeout(TIMEOUT, client.export(request.clone())).await {
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(status)) => status,
+            // Harmless: The timeout is handled as a status.
             Err(_) => Status::deadline_exceeded("no response"),
         };
         let is_retryable = matches!(

@@ -60,6 +60,7 @@ pub fn parse(body: &[u8], encoding: Encoding, now_ms: u64) -> Result<ParsedSpans
         }
         Encoding::Json => {
             wire::check_json(body)?;
+            // Harmless: `None` is returned as `ParseError` below.
             hearth_core::json::from_slice(body).ok()
         }
     };
@@ -104,7 +105,7 @@ pub fn response(rejected: &[SpanError], encoding: Encoding) -> Vec<u8> {
     match encoding {
         Encoding::Protobuf => response.encode_to_vec(),
         Encoding::Json if rejected.is_empty() => b"{}".to_vec(),
-        Encoding::Json => serde_json::to_vec(&response).unwrap_or_default(),
+        Encoding::Json => serde_json::to_vec(&response).expect("a count and a text serialize"),
     }
 }
 
@@ -146,6 +147,7 @@ fn trace_id(id: &[u8]) -> Option<String> {
 
 /// Parses the document of a span that arrived as OTLP.
 pub(crate) fn stored(span: &SpanRecord) -> Option<ResourceSpans> {
+    // Harmless: `parse` serialized the document from this type, within the parser's limits.
     hearth_core::json::from_str(&span.document).ok()
 }
 

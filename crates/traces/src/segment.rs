@@ -114,6 +114,7 @@ pub(crate) fn record(mut document: Value, now_ms: u64) -> Result<SpanRecord, Spa
 
 /// Converts a document's time to microseconds.
 pub fn micros(seconds: &Value) -> Option<u64> {
+    // Harmless: It fails only for a number that is not a valid time, which `None` says.
     let time = Duration::try_from_secs_f64(seconds.as_f64()?).ok()?;
     u64::try_from((time.as_nanos() + 500) / 1_000).ok()
 }

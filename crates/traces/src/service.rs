@@ -71,7 +71,9 @@ impl ServiceSegment {
         set_flags(&mut document, status.into());
         document["http"]["response"]["status"] = status.into();
         document["aws"]["request_id"] = self.cx.request.id.as_str().into();
-        if let Ok(span) = segment::record(document, now_ms) {
+        let span = segment::record(document, now_ms);
+        if let Ok(span) = span.inspect_err(|error| tracing::debug!(%error, "a segment was dropped"))
+        {
             let record = Record::Span(Box::new(span));
             buffer.push(self.cx.account(), &RecordStream::without_function(), record);
         }

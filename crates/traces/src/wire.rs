@@ -86,6 +86,7 @@ fn visit(
 }
 
 /// Removes the first field, and returns its number and its bytes.
+// Harmless: The caller returns `None` as `ParseError`.
 fn next_field<'a>(bytes: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
     let (number, wire_type) = decode_key(bytes).ok()?;
     let length = match wire_type {
