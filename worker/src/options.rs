@@ -424,21 +424,27 @@ const GROUP_LIMITS: [&str; 2] = [
 /// container. The result is 0 when /proc has no value.
 #[must_use]
 pub fn usable_memory_mib() -> u64 {
-    let limits = GROUP_LIMITS.map(|file| std::fs::read_to_string(file).unwrap_or_default());
+    // Harmless: A host has the file of at most one cgroup version.
+    let limits =
+        GROUP_LIMITS.map(|file| std::fs::read_to_string(file).unwrap_or_else(|_| "max".into()));
     within_limits(host_memory_mib(), &limits)
 }
 
 /// Returns the minimum of the host's memory and the given cgroup limits. For "no limit", cgroup v2
 /// writes `max`, and cgroup v1 a number larger than any real memory.
 fn within_limits(host_mib: u64, limits: &[String]) -> u64 {
+    // Harmless: The only text that is not a number is `max`.
     let bytes = limits.iter().filter_map(|l| l.trim().parse::<u64>().ok());
     bytes.map(|bytes| bytes >> 20).fold(host_mib, u64::min)
 }
 
 /// Returns the memory of this host in MB, or 0 when /proc has no value.
 pub(crate) fn host_memory_mib() -> u64 {
-    let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    parse_meminfo(&text, "MemTotal:").unwrap_or(0)
+    let text = std::fs::read_to_string("/proc/meminfo")
+        .inspect_err(|error| tracing::warn!(%error, "/proc/meminfo cannot be read"))
+        .ok();
+    text.and_then(|text| parse_meminfo(&text, "MemTotal:"))
+        .unwrap_or(0)
 }
 
 /// Returns a field of `/proc/meminfo` in MB.

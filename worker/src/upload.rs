@@ -16,6 +16,7 @@ use hearth_logstore::{LogStore, NewEventsIter};
 use hearth_node::blocking;
 use hearth_node::clock::tick;
 use hearth_node::grpc::with_deadline;
+use hearth_node::telemetry::admit_log_line;
 use hearth_proto::internal::v1 as pb;
 use parking_lot::Mutex;
 use pb::segment_store_client::SegmentStoreClient;
@@ -78,6 +79,7 @@ impl Engine {
             status.wake.notify_one();
             let mut served = status.served.subscribe();
             let done = served.wait_for(|served| *served >= ticket);
+            // Harmless: After a timeout, the periodic upload continues, and logs its failures.
             let _ = tokio::time::timeout(WRITE_LIMIT, done).await;
         }
     }
@@ -153,12 +155,22 @@ fn next_segments(events: &mut NewEventsIter) -> BTreeMap<SegmentKind, Segment> {
     segments
 }
 
+/// Reads the last uploaded event of each account. Before the first upload, there is no file.
+fn read_cursors(file: &std::path::Path) -> std::io::Result<BTreeMap<AccountId, u64>> {
+    match std::fs::read(file) {
+        Ok(stored) => Ok(serde_json::from_slice(&stored)?),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(BTreeMap::new()),
+        Err(error) => Err(error),
+    }
+}
+
 impl Uploader {
     pub(crate) fn new(engine: Arc<Engine>, controllers: Controllers, options: &Options) -> Self {
         let cursors_file = options.data_dir.join(CURSORS_FILE);
-        let stored = std::fs::read(&cursors_file).unwrap_or_default();
-        let mut cursors: BTreeMap<AccountId, u64> =
-            serde_json::from_slice(&stored).unwrap_or_default();
+        let mut cursors = read_cursors(&cursors_file).unwrap_or_else(|error| {
+            warn!(%error, "the upload cursors cannot be read; all logs are uploaded again");
+            BTreeMap::new()
+        });
         // New events are numbered after the last one on disk, which may be below a cursor.
         let last = engine.logs.store().map_or(0, LogStore::last_written);
         cursors.values_mut().for_each(|one| *one = last.min(*one));
@@ -266,9 +278,17 @@ impl Uploader {
         }
         let cursors = locked(&self.cursors).clone();
         if cursors != before {
-            let (file, json) = (self.cursors_file.clone(), serde_json::to_vec(&cursors));
+            let file = self.cursors_file.clone();
+            let write = move || std::fs::write(file, serde_json::to_vec(&cursors)?);
             // A failure only means that events are uploaded again after a restart.
-            let _ = blocking::run(move || std::fs::write(file, json.unwrap_or_default())).await;
+            if let Err(error) = blocking::run(write)
+                .await
+                .map_err(std::io::Error::other)
+                .flatten()
+                && let Some(suppressed) = admit_log_line("upload cursors")
+            {
+                warn!(%error, suppressed, "the upload cursors cannot be written");
+            }
         }
         let is_complete = !outcome.has_more && outcome.failure.is_none();
         if is_complete {

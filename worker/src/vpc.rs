@@ -185,6 +185,7 @@ impl VpcInterfaces {
             }
         };
         let opened = tokio::time::timeout(OPEN_LIMIT, opening).await;
+        // Harmless: The timeout is returned as an error.
         opened.unwrap_or_else(|_| Err(no_response("the time is over")))
     }
 
@@ -364,8 +365,7 @@ impl VpcInterfaces {
         };
         ended.run_until_cancelled(following).await;
         if !lock(&self.open).is_empty() {
-            // If no controller responds in time, the next start of this worker releases the
-            // interfaces.
+            // Harmless: After a timeout, the next start of this worker releases the interfaces.
             let _ = tokio::time::timeout(DEADLINE, self.reconcile(|_| true)).await;
         }
     }

@@ -134,7 +134,11 @@ async fn listen(
                     return Ok(());
                 }
             }
-            Ok(None) | Err(_) if spoke => return Ok(()),
+            Ok(None) if spoke => return Ok(()),
+            Err(status) if spoke => {
+                info!(%status, "the catalog stream was lost");
+                return Ok(());
+            }
             Ok(None) => return Err("closed immediately".to_owned()),
             Err(status) => return Err(status.message().to_owned()),
         }

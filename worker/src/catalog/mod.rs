@@ -230,6 +230,7 @@ impl Catalog {
                 }
             }
         };
+        // Harmless: `None` reports the timeout.
         tokio::time::timeout(limit, waiting).await.ok()
     }
 

@@ -5,7 +5,7 @@ use hearth_core::ids::AccountId;
 use hearth_logstore::segment::{FULL_BYTES, Segment, SegmentRecord};
 use rusqlite::{Connection, Result, Row, params};
 
-use super::store::unsigned;
+use super::store::{invalid_text, unsigned};
 
 /// Changed rows of one account, with their current totals.
 #[derive(Debug, Default)]
@@ -60,8 +60,12 @@ pub(super) fn open(connection: &Connection, schema: &str) -> Result<u64> {
 
 pub(super) fn accounts(connection: &Connection) -> Result<Vec<AccountId>> {
     let mut select = connection.prepare_cached("SELECT DISTINCT account FROM changes")?;
-    let accounts: Result<Vec<String>> = select.query_map([], |row| row.get(0))?.collect();
-    Ok(accounts?.iter().filter_map(|id| id.parse().ok()).collect())
+    let accounts = select.query_map([], |row| {
+        let id: String = row.get(0)?;
+        id.parse::<AccountId>()
+            .map_err(|error| invalid_text(0, &error))
+    })?;
+    accounts.collect()
 }
 
 /// Runs `sql`, which selects an account's changes in order, with their numbers in the first column.

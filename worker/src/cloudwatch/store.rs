@@ -15,6 +15,7 @@ use hearth_core::metrics::{
 };
 use hearth_logstore::segment::SegmentRecord;
 use parking_lot::{Mutex, MutexGuard};
+use rusqlite::types::Type;
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Result, Transaction, params};
 use tracing::warn;
 
@@ -111,7 +112,12 @@ pub(super) fn signed(number: u64) -> i64 {
 }
 
 pub(super) fn unsigned(number: i64) -> u64 {
-    u64::try_from(number).unwrap_or_default()
+    number.max(0).unsigned_abs()
+}
+
+/// Returns the error for stored text that cannot be parsed.
+pub(super) fn invalid_text(column: usize, error: &impl ToString) -> rusqlite::Error {
+    rusqlite::Error::FromSqlConversionFailure(column, Type::Text, error.to_string().into())
 }
 
 /// Reads the columns `count, sum, min, max, bins`, which start at index `from`. `bins` is parsed
@@ -124,8 +130,8 @@ fn stats(row: &rusqlite::Row<'_>, from: usize, has_distribution: bool) -> Result
         return Ok(stats);
     }
     let bins: Option<String> = row.get(from + 4)?;
-    let bins = bins.and_then(|text| serde_json::from_str(&text).ok());
-    Ok(stats.with_bins(bins.unwrap_or_default()))
+    let bins = serde_json::from_str(bins.as_deref().unwrap_or("[]"));
+    Ok(stats.with_bins(bins.map_err(|error| invalid_text(from + 4, &error))?))
 }
 
 fn count_metrics(connection: &Connection) -> Result<HashMap<String, usize>> {
@@ -133,7 +139,7 @@ fn count_metrics(connection: &Connection) -> Result<HashMap<String, usize>> {
     let mut counted = connection.prepare(sql)?;
     let counted = counted.query_map([], |row| {
         let count: i64 = row.get(1)?;
-        Ok((row.get(0)?, usize::try_from(count).unwrap_or_default()))
+        Ok((row.get(0)?, usize::try_from(count).unwrap_or(usize::MAX)))
     })?;
     counted.collect()
 }
@@ -161,7 +167,7 @@ pub(super) fn open_or_replace<T>(file: &Path, open: impl Fn() -> Result<T>) -> R
             part.push(ending);
             part
         };
-        // A failed rename is ignored. The `open` below then fails on the same corrupt file.
+        // Harmless: If the corrupt file is not renamed, the `open` below fails on it.
         drop(std::fs::rename(part(""), part(".broken")));
     }
     open()
@@ -439,7 +445,7 @@ fn write(tx: &Transaction<'_>, id: i64, step_s: u64, at_s: u64, new: &Stats) -> 
     let mut all = known.optional()?.unwrap_or_default();
     all.merge(new);
     let bins = Some(all.bins()).filter(|bins| !bins.is_empty());
-    let bins = bins.and_then(|bins| serde_json::to_string(bins).ok());
+    let bins = bins.map(|bins| serde_json::to_string(bins).expect("bins are only numbers"));
     let mut insert = tx.prepare_cached(
         "INSERT OR REPLACE INTO points VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9)",
     )?;
@@ -522,6 +528,21 @@ mod tests {
             at_s,
             stats: Stats::from_value(value, 1.0),
         }
+    }
+
+    #[test]
+    fn a_damaged_distribution_is_an_error() {
+        let connection = Connection::open_in_memory().unwrap();
+        let read = |bins: Option<&str>| {
+            let sql = "SELECT 2.0, 3.0, 1.0, 2.0, ?1";
+            connection.query_row(sql, [bins], |row| stats(row, 0, true))
+        };
+        assert!(read(None).unwrap().bins().is_empty());
+        assert_eq!(read(Some("[[0,1.0],[7,1.0]]")).unwrap().bins().len(), 2);
+        assert!(matches!(
+            read(Some("[[0,1.0],[7")),
+            Err(rusqlite::Error::FromSqlConversionFailure(4, ..))
+        ));
     }
 
     #[test]

@@ -33,6 +33,7 @@ use hearth_link::idle::{self, IDLE_AFTER, IdleState};
 use hearth_node::client_tls::RelayConnector;
 use hearth_node::dns::{DnsServer, Resolution};
 use hearth_node::net::{NetStream, SharedNet};
+use hearth_node::telemetry::admit_log_line;
 use hearth_proto::internal::v1 as pb;
 use nix::sys::resource::{Resource, getrlimit};
 use relay::{RelayProgress, read_chunk};
@@ -40,7 +41,7 @@ use slots::{Slot, Slots};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 use trust::TrustCache;
 pub(crate) use trust::{TrustRequest, TrustStores};
 pub(crate) use variables::SdkEndpoints;
@@ -136,6 +137,7 @@ impl Endpoint {
         if self.trust_dir.is_some() {
             let mut settings = self.settings.subscribe();
             let known = settings.wait_for(|settings| !settings.ca.is_empty());
+            // Harmless: After a timeout, the sandbox starts with the default settings.
             drop(tokio::time::timeout(SETTINGS_WAIT, known).await);
         }
     }
@@ -178,10 +180,14 @@ impl Endpoint {
         if self.url == EndpointUrl::Off || advertised.is_empty() {
             return None;
         }
-        let info = serde_json::from_slice::<EndpointInfo>(&hello.endpoint_info).ok();
-        let tls = info
-            .as_ref()
-            .and_then(|info| RelayConnector::new(&info.ca).ok());
+        let info = serde_json::from_slice::<EndpointInfo>(&hello.endpoint_info)
+            .inspect_err(|error| info!(%error, "a gateway sent no valid endpoint settings"))
+            .ok();
+        let tls = info.as_ref().and_then(|info| {
+            RelayConnector::new(&info.ca)
+                .inspect_err(|error| info!(?error, "a gateway sent no valid CA certificate"))
+                .ok()
+        });
         if let Some(info) = info.filter(|_| tls.is_some()) {
             self.settings.send_replace(ClusterSettings {
                 sdk: SdkEndpoints::new(&self.url, Some(&info), self.may_claim_ip),
@@ -232,6 +238,7 @@ impl Endpoint {
         }
         // The relay's state is allocated only after the first connection, because most sandboxes
         // never connect.
+        // Harmless: `accept` retries transient errors, so it fails only on a closed socket.
         if let Ok(first) = listener.accept().await {
             Box::pin(self.relay_all(listener, first, account)).await;
         }
@@ -246,6 +253,7 @@ impl Endpoint {
         let sandbox = self.next_sandbox.fetch_add(1, Ordering::Relaxed);
         let mut connections = JoinSet::new();
         let mut accepted: io::Result<_> = Ok(first);
+        // Harmless: `accept` retries transient errors, so it fails only on a closed socket.
         while let Ok(inside) = accepted {
             while connections.try_join_next().is_some() {}
             let slot = self.slots.acquire(&account, sandbox).await;
@@ -269,6 +277,7 @@ impl Endpoint {
         let reclaimed = || io::Error::other("it was idle, and its slot was needed");
         let first = match tokio::time::timeout(IDLE_AFTER, read_chunk(&mut inside)).await {
             Ok(first) => first?,
+            // Harmless: The connection is idle. The read continues, but may lose its slot.
             Err(_) => {
                 let reading = tokio::time::timeout(FIRST_LIMIT, read_chunk(&mut inside));
                 slot.run(reading, || true).await.ok_or_else(reclaimed)???
@@ -306,15 +315,19 @@ impl Endpoint {
                 for port in self.gateways.candidates() {
                     let address = Arc::clone(&port.address);
                     let connected = self.net.connect(&address);
-                    match tokio::time::timeout(CONNECT_LIMIT, connected).await {
+                    let error = match tokio::time::timeout(CONNECT_LIMIT, connected).await {
                         Ok(Ok(gateway)) => return (gateway, port),
-                        Ok(Err(error)) => debug!(%address, %error, "a gateway rejected a function"),
-                        Err(_) => debug!(%address, "a gateway does not respond to a function"),
+                        Ok(Err(error)) => error,
+                        Err(elapsed) => io::Error::from(elapsed),
+                    };
+                    if let Some(suppressed) = admit_log_line("relay to gateway") {
+                        info!(%address, %error, suppressed, "a function cannot reach a gateway");
                     }
                 }
                 tokio::time::sleep(GATEWAY_PAUSE).await;
             }
         };
+        // Harmless: `None` reports the timeout, and the loop has logged the causes.
         tokio::time::timeout(GATEWAY_WAIT, connecting).await.ok()
     }
 }

@@ -76,6 +76,7 @@ pub(super) async fn relay(
     let (from_gateway, to_gateway) = tokio::io::split(gateway);
     let requests = copy_one_way(from_inside, to_gateway, progress);
     let responses = copy_one_way(from_gateway, to_inside, progress);
+    // Harmless: The branches have no errors.
     tokio::select! {
         _ = join(requests, responses) => {}
         () = progress.stopped() => {}
@@ -100,6 +101,7 @@ async fn copy_one_way(
     mut to: impl AsyncWrite + Unpin,
     progress: &RelayProgress,
 ) {
+    // Harmless: A read error closes this direction, which the other side sees.
     while let Ok(chunk) = read_chunk(&mut from).await
         && !chunk.is_empty()
     {
@@ -116,7 +118,7 @@ async fn copy_one_way(
         }
         progress.pieces.fetch_add(1, Ordering::Relaxed);
     }
-    // This fails if the other side has closed the whole connection.
+    // Harmless: This fails only if the other side has closed the whole connection.
     let _ = to.shutdown().await;
     progress.is_half_closed.store(true, Ordering::Release);
     progress.half_closed.notify_one();

@@ -300,6 +300,7 @@ impl FrameReader {
         if self.engine.sources.catalog.contains(&key) {
             return begin_start(&self.engine, &self.outbox, &key, start);
         }
+        // Harmless: Too many starts wait for the catalog. The gateway gets the rejection.
         let Ok(place) = Arc::clone(&self.learning).try_acquire_owned() else {
             return reject_start(&self.outbox, start, No::UnknownVersion, String::new());
         };
@@ -307,7 +308,7 @@ impl FrameReader {
         self.engine.work.tasks.spawn(async move {
             let _place = place;
             // If the document does not arrive, the start is rejected below.
-            let _ = engine.sources.catalog.wait_for(&key, DOCUMENT_LIMIT).await;
+            engine.sources.catalog.wait_for(&key, DOCUMENT_LIMIT).await;
             begin_start(&engine, &outbox, &key, start);
         });
     }

@@ -73,6 +73,7 @@ impl InvocationService {
                 service.serve(&caller, &mut frames, outbox, transport).await;
                 // Wait for the gateway to close, because TCP drops the last responses if a socket
                 // is closed with unread data.
+                // Harmless: After a timeout, the socket is closed anyway.
                 let _ = tokio::time::timeout(service.silence_max, frames.count()).await;
                 Ok(())
             };
@@ -101,6 +102,7 @@ impl InvocationService {
         }
         unasked.push(self.token.cancelled().boxed());
         let (to, terms) = (Arc::clone(&outbox), Arc::clone(&terms));
+        // Harmless: The branches have no errors.
         tokio::select! {
             () = exchange::run(Arc::clone(&engine), caller, frames, to, terms, transport) => {}
             _ = unasked.next() => {}

@@ -279,7 +279,7 @@ impl Outbox {
             id,
             function_error: outcome.function_error.to_owned(),
             last: rest.is_empty(),
-            rest_bytes: u32::try_from(rest.len()).unwrap_or_default(),
+            rest_bytes: u32::try_from(rest.len()).unwrap_or(u32::MAX),
             log_tail: outcome.log_tail,
             billed_ms: outcome.billed_ms,
             report: outcome.report,

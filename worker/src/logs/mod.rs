@@ -29,7 +29,7 @@ use parking_lot::{Mutex, MutexGuard};
 use sink::{LinePosition, LogSink};
 use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 use tokio::sync::{mpsc, oneshot};
-use tracing::debug;
+use tracing::{debug, info};
 
 use crate::cloudwatch::SandboxCounters;
 use crate::rules::report::{LogTail, start_line};
@@ -175,7 +175,7 @@ impl SandboxLog {
 
     /// Sends all further output to telemetry too.
     pub(crate) fn attach(&self, hub: TelemetryHub) {
-        // A sandbox gets only one hub in its lifetime.
+        // Harmless: A sandbox gets only one hub in its lifetime.
         let _ = self.hub.set(hub);
     }
 
@@ -221,7 +221,8 @@ impl SandboxLog {
     /// Reads the output of the extensions until it ends.
     pub(crate) async fn read_extensions(&self, mut output: impl AsyncRead + Unpin) {
         let mut buffer = vec![0; READ_BYTES];
-        while let Ok(length) = output.read(&mut buffer).await {
+        let log = |error: &std::io::Error| info!(%error, "the output of extensions cannot be read");
+        while let Ok(length) = output.read(&mut buffer).await.inspect_err(log) {
             if length == 0 {
                 break;
             }
@@ -308,7 +309,7 @@ impl SandboxLog {
     /// once the invocation's output has been read.
     pub(crate) fn finish_end_lines(&self) {
         if self.sink.finish_end_lines() {
-            // If the channel is full, a drain is already waiting, and one is enough.
+            // Harmless: If the channel is full, a drain is already waiting, and one is enough.
             let _ = self.drains.try_send(DrainRequest::Lines);
         } else {
             self.sink.flush();
@@ -347,7 +348,7 @@ impl SandboxLog {
     pub(crate) async fn drain(&self) {
         let (done, drained) = oneshot::channel();
         if self.drains.send(DrainRequest::Notify(done)).await.is_ok() {
-            // An error means that the output has ended, so everything was read.
+            // Harmless: An error means that the output has ended, so everything was read.
             let _ = drained.await;
         }
     }

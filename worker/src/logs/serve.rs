@@ -112,8 +112,13 @@ impl LogService {
     {
         self.send(|sender| async move {
             let _permit = permit;
-            let Ok(all) = blocking::run(read).await else {
-                return;
+            let all = match blocking::run(read).await {
+                Ok(all) => all,
+                Err(error) => {
+                    // Harmless: Sending fails only if the client has disconnected.
+                    let _ = sender.send(Err(Status::internal(error.to_string()))).await;
+                    return;
+                }
             };
             let mut all = all.into_iter().peekable();
             while all.peek().is_some() {
@@ -133,7 +138,7 @@ impl LogService {
         let sandboxes: Vec<_> = of_account.flat_map(|pool| pool.sandboxes()).collect();
         let here = sandboxes.iter().filter(|s| s.log.names().0 == group);
         let settling = futures::future::join_all(here.map(|sandbox| sandbox.log.settle()));
-        // On a timeout the reader gets the output that is available.
+        // Harmless: After a timeout, the reader gets the output that is available.
         let _ = tokio::time::timeout(SETTLED_WITHIN, settling).await;
         store.flushed().await;
     }

@@ -135,6 +135,7 @@ fn destination(
     instance: &str,
 ) -> LogDestination {
     let configured = GroupName::configured_or_default(&key.function, logging.group.as_deref());
+    // Harmless: The output is kept in the default group, where gateways also expect it.
     let group = configured.unwrap_or_else(|_| GroupName::for_function(&key.function));
     let facts = SandboxStreamInfo {
         born,

@@ -105,13 +105,14 @@ impl ChangeReader {
         self.signal.mark_unchanged();
         self.changes.armed.store(true, Ordering::SeqCst);
         if self.changes.count.load(Ordering::SeqCst) == self.mark {
-            // This cannot fail, because the sender lives in `changes`.
+            // Harmless: This cannot fail, because the sender lives in `changes`.
             let _ = self.signal.changed().await;
         }
     }
 
     /// Waits for a change since the last read that must be sent immediately.
     pub(crate) async fn urgent_change(&mut self) {
+        // Harmless: This cannot fail, because the sender lives in `changes`.
         let _ = self.urgent.changed().await;
     }
 }

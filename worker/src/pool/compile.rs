@@ -341,6 +341,7 @@ fn write_synced(
     let mut ready = Vec::new();
     for (path, bytes) in files {
         let inner = path.strip_prefix(target).ok();
+        // Harmless: Without the byte code of a module, Python compiles it on import.
         if let Some(place) = inner.and_then(|inner| prepare_byte_code_path(tree, inner).ok()) {
             let file = making.join(ready.len().to_string());
             fs::write(&file, bytes)?;

@@ -171,7 +171,10 @@ impl Engine {
             }
         };
         let mut connections = JoinSet::new();
-        while let Ok((client, _)) = listener.accept().await {
+        let report = |error: &std::io::Error| {
+            notices.post(&format!("debuggers can no longer connect: {error}"));
+        };
+        while let Ok((client, _)) = listener.accept().await.inspect_err(report) {
             while connections.try_join_next().is_some() {}
             if connections.len() < CONNECTIONS_MAX {
                 connections.spawn(Arc::clone(&self).attach(key.clone(), client));
@@ -189,9 +192,10 @@ impl Engine {
         let connecting = async {
             self.sources.catalog.wait_for(&key, ATTACH_LIMIT).await?;
             loop {
-                // This is rejected if the sandbox exists.
+                // Harmless: A sandbox may exist already. Otherwise the loop repeats the start.
                 let _ = self.start(&key, &one);
                 for sandbox in self.find_pool(&key)?.sandboxes() {
+                    // Harmless: The runtime may not listen yet, so the loop tries again.
                     if let Some(control) = sandbox.launched.control.get()
                         && let Ok(stream) = control.connect(DEBUG_PORT).await
                     {
@@ -201,9 +205,9 @@ impl Engine {
                 tokio::time::sleep(ATTACH_PAUSE).await;
             }
         };
+        // Harmless: Each failure closes the connection, which the debugger shows.
         if let Ok(Some(mut runtime)) = tokio::time::timeout(ATTACH_LIMIT, connecting).await {
             let _ = client.set_nodelay(true);
-            // Either side may close the connection at any time.
             let _ = tokio::io::copy_bidirectional(&mut client, &mut runtime).await;
         }
     }

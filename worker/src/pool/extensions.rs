@@ -62,7 +62,7 @@ fn list(layers: &Path) -> io::Result<Vec<String>> {
         if entry.file_type()?.is_dir() {
             continue;
         }
-        // A name that is not valid text cannot be registered.
+        // Harmless: A name that is not valid text cannot be registered.
         if let Ok(name) = entry.file_name().into_string() {
             names.push(name);
         }

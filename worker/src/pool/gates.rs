@@ -217,6 +217,7 @@ impl PermitGates {
         &self,
         pools: &Pools,
     ) -> Result<(HeldPermit, bool), AcquireError> {
+        // Harmless: Without a provisioned permit, the invocation uses an on-demand one.
         if let Some(provisioned) = &pools.provisioned
             && let Ok(permit) = self.try_acquire(provisioned)
         {

@@ -39,8 +39,15 @@ pub(crate) struct TokenFile(PathBuf);
 
 impl Drop for TokenFile {
     fn drop(&mut self) {
-        // A failure is ignored, because the next start of the worker removes any leftover files.
-        let _ = fs::remove_dir_all(&self.0);
+        remove_tokens(&self.0);
+    }
+}
+
+fn remove_tokens(dir: &Path) {
+    if let Err(error) = fs::remove_dir_all(dir)
+        && dir.exists()
+    {
+        warn!(%error, dir = %dir.display(), "identity tokens cannot be removed");
     }
 }
 
@@ -49,7 +56,7 @@ impl TokenFiles {
     /// process left there. The directory must be on an in-memory file system, and exclusive to this
     /// worker.
     pub(crate) fn new(base: PathBuf) -> Self {
-        let _ = fs::remove_dir_all(&base);
+        remove_tokens(&base);
         Self { base }
     }
 

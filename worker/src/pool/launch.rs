@@ -85,13 +85,14 @@ pub(super) async fn launch(engine: Arc<Engine>, sandbox: Arc<Sandbox>, tracepare
             // Report the function's failure as an init error, as if the sandbox had started and
             // failed immediately.
             sandbox.on_spawned(None, 0, 0);
+            // Harmless: It is rejected only if the sandbox was stopped in the meantime.
             let _ = sandbox.on_init_error(fault);
             sandbox.on_start_failed();
         }
         Err(LaunchError::Platform(rejection)) => {
             warn!(version = %sandbox.pool.key, reason = ?rejection.reason, detail = rejection.detail, "a sandbox could not be started");
             sandbox.on_start_failed();
-            // An error means that no gateway is connected.
+            // Harmless: An error means that no gateway is connected.
             let _ = engine.starts.rejections.send(pb::StartRejection {
                 version: Some((&sandbox.pool.key).into()),
                 reason: rejection.reason.into(),
@@ -191,6 +192,7 @@ pub(super) async fn create(
 async fn wait_for_runtime(engine: &Engine, sandbox: &Sandbox) -> Result<(), LaunchError> {
     let runtime = sandbox.pool.version.config.effective_runtime();
     let runnable = engine.sources.catalog.find(&sandbox.pool.key);
+    // Harmless: Invalid settings need no gVisor, and the launch itself rejects them.
     let settings = runnable.as_ref().and_then(|own| own.sandbox.as_ref().ok());
     let needs_gvisor = settings.is_some_and(|own| own.driver.as_deref() == Some(GVISOR));
     for pack in [runtime, needs_gvisor.then_some(GVISOR)] {
@@ -310,6 +312,7 @@ fn credentials(engine: &Engine, sandbox: &Sandbox) -> Option<Arc<RoleCredentials
     let now = MonotonicMs(node_env.clock.monotonic_ms());
     sandbox.retire_at(retirement_time(now, left_ms, node_env.random.u64()));
     if sandbox.pool.has_snap_start() {
+        // Harmless: A sandbox is launched only once, so the value is not set yet.
         let _ = sandbox.launched.credentials.set(ContainerCredentials {
             role: Arc::clone(&credentials),
             token: engine.sources.snapshots.credentials_token(key),

@@ -239,6 +239,7 @@ impl Engine {
     /// Runs a failed init phase again at the time of the first invocation, within the function's
     /// timeout, as AWS does.
     fn retry_init(self: &Arc<Self>, pool: &Arc<VersionPool>, invocation: Invocation) {
+        // Harmless: Without memory, the invocation is rejected and counted. The gateway retries it.
         let Ok(memory) = self.reserve(pool, invocation.class) else {
             return self.reject(invocation, || pool.free_count());
         };
@@ -412,6 +413,7 @@ impl Engine {
         if self.condition.draining.load(Ordering::Acquire) {
             return;
         }
+        // Harmless: Without memory, the sandbox starts when an invocation needs it.
         if self.shared.memory.free_mib() >= pool.memory.estimate_mib()
             && let Ok(memory) = pool.memory.admit(AdmissionClass::Asynchronous)
         {
@@ -440,9 +442,9 @@ impl Engine {
         }
         self.work.stopping.cancel();
         self.prepared_pool.clear();
-        // Wait for the shutdown phase of sandboxes with extensions. After that, the driver kills
-        // the remaining processes.
+        // Wait for the shutdown phase of sandboxes with extensions.
         self.work.kept_alive.close();
+        // Harmless: After a timeout, the driver kills the remaining processes.
         let _ = tokio::time::timeout(launch::END_LIMIT, self.work.kept_alive.wait()).await;
         self.sources.driver.shutdown().await;
         self.work.tasks.close();
@@ -454,7 +456,10 @@ impl Engine {
         }
         let snapshots = Arc::clone(&self.sources.snapshots);
         let clearing = hearth_node::blocking::run(move || snapshots.clear());
-        let _ = tokio::time::timeout(launch::STOP_LIMIT, clearing).await;
+        let cleared = tokio::time::timeout(launch::STOP_LIMIT, clearing).await;
+        if !matches!(cleared, Ok(Ok(()))) {
+            warn!(?cleared, "the decrypted snapshots were not removed");
+        }
     }
 }
 

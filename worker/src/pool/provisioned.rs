@@ -140,6 +140,7 @@ impl Engine {
         for _ in 0..begin {
             match self.reserve(pool, AdmissionClass::Provisioned) {
                 Ok(memory) => self.begin(pool, memory, None, String::new(), true),
+                // Harmless: The lack of memory is recorded, and reported to the leader.
                 Err(_) => {
                     pool.with_provisioning_state(|_, keeping, now| keeping.on_no_memory(now));
                     return;

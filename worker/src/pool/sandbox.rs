@@ -209,6 +209,7 @@ impl Sandbox {
     ) -> bool {
         let now = self.clock.monotonic_us();
         let mut life = self.life();
+        // Harmless: The sandbox was stopped in the meantime, which the result says.
         let Ok(step) = life.state.on(Event::Spawned) else {
             return false;
         };
@@ -228,7 +229,7 @@ impl Sandbox {
         let mut life = self.life();
         let (waiting, receiver) = oneshot::channel();
         if let Some(delivery) = self.redeliver_event(&life, now) {
-            // This cannot fail, because the receiver exists here.
+            // Harmless: This cannot fail, because the receiver exists here.
             let _ = waiting.send(delivery);
             return Ok(receiver);
         }

@@ -173,6 +173,7 @@ impl Engine {
         let key = &sandbox.pool.key;
         let fingerprint = self.fingerprint(sandbox, &spec, base).await;
         if sandbox.is_template() {
+            // Harmless: The template's `fingerprint` reports why no snapshot can be taken.
             let checkpointer = self
                 .checkpointer(&spec)
                 .ok()
@@ -181,12 +182,14 @@ impl Engine {
                 spec: spec.clone(),
                 fingerprint,
             };
+            // Harmless: A sandbox is launched only once, so the value is not set yet.
             let _ = sandbox.launched.template.set(Box::new(template));
             return match checkpointer {
                 Some(checkpointer) => checkpointer.start_template(spec).await,
                 None => self.sources.driver.start(spec).await,
             };
         }
+        // Harmless: A version that cannot have a snapshot starts normally. Its state says why.
         if let Ok(fingerprint) = fingerprint {
             if let Some(snapshot) = self.sources.snapshots.find(key, &fingerprint) {
                 match self.restore(sandbox, &spec, &snapshot).await {

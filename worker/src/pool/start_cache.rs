@@ -19,7 +19,7 @@ use parking_lot::{Mutex, MutexGuard};
 use sha2::{Digest as _, Sha512_256};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
+use tracing::{debug, info};
 
 use super::Engine;
 use super::compile::{CompiledFile, URGENT_REQUESTS, read};
@@ -226,7 +226,8 @@ impl Engine {
                 Ok(BuildOutcome::Skipped) => {
                     not_before.remove(&digest);
                 }
-                Ok(BuildOutcome::Built) | Err(_) => {}
+                Ok(BuildOutcome::Built) => {}
+                Err(error) => info!(version = %key, %error, "a start cache could not be built"),
             }
         }
     }

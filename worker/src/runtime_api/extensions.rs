@@ -151,6 +151,7 @@ fn registered(head: &Parts, sandbox: &Sandbox, identifier: &str) -> HttpResponse
 }
 
 fn put(response: &mut HttpResponse, name: HeaderName, text: &str) {
+    // Harmless: The values are UUIDs, which are valid in a header.
     if let Ok(value) = HeaderValue::from_str(text) {
         response.headers_mut().insert(name, value);
     }
@@ -202,6 +203,7 @@ async fn next(head: &Parts, sandbox: &WeakSandbox, random: &SharedRandom) -> Htt
             put(&mut response, EVENT_IDENTIFIER, &random.uuid());
             response
         }
+        // Harmless: The sender is dropped with the sandbox, which the response says.
         Err(_) => gone(),
     }
 }

@@ -197,6 +197,7 @@ pub(crate) fn document(error_type: &str, error_message: String) -> Bytes {
 /// Returns the log line for a timeout, without the line break.
 pub(crate) fn timeout_line(unix_ms: u64, request_id: &str, timeout_ms: u64) -> String {
     let nanos = i128::from(unix_ms) * 1_000_000;
+    // Harmless: Only a time after the year 9999 has no timestamp.
     let timestamp = OffsetDateTime::from_unix_timestamp_nanos(nanos)
         .ok()
         .and_then(|at| at.format(TIMESTAMP).ok())

@@ -141,6 +141,7 @@ async fn next(sandbox: &WeakSandbox) -> HttpResponse {
     // dropped.
     match receiver.await {
         Ok(delivery) => event(delivery),
+        // Harmless: The sender is dropped with the sandbox, which the response says.
         Err(_) => gone(),
     }
 }
@@ -154,6 +155,7 @@ fn event(delivery: RuntimeEvent) -> HttpResponse {
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(DEADLINE_MS, delivery.deadline_unix_ms.into());
     let mut put = |name: HeaderName, text: String| {
+        // Harmless: Text with control characters cannot be sent in any header.
         if !text.is_empty()
             && let Ok(value) = HeaderValue::try_from(text)
         {
@@ -166,6 +168,7 @@ fn event(delivery: RuntimeEvent) -> HttpResponse {
     if let Some(tenant) = delivery.tenant {
         put(TENANT_ID, tenant.into());
     }
+    // Harmless: The gateway rejects a client context that is not JSON in Base64.
     if !delivery.client_context.is_empty()
         && let Ok(json) = STANDARD.decode(&delivery.client_context)
         && let Ok(value) = HeaderValue::from_bytes(&on_one_line(json))
@@ -194,6 +197,7 @@ pub(super) enum BodyReadResult {
 
 /// Reads a body of at most `limit` bytes. The rest of a larger body is read and discarded, up to
 /// `DISCARD_MAX_BYTES`.
+// Harmless: `Broken` reports a failed read. A frame without data has the trailers.
 pub(super) async fn read(mut body: Incoming, limit: usize) -> BodyReadResult {
     let mut first = Bytes::new();
     let mut more = BytesMut::new();
@@ -247,6 +251,7 @@ async fn hold_body(
         Ok(place) => place,
         Err(rejection) => return Some(Err(rejection)),
     };
+    // Harmless: If the permit is in use, the code below waits for it.
     if let Ok(hold) = Arc::clone(&place).try_acquire_owned() {
         return Some(Ok(hold));
     }
@@ -356,6 +361,7 @@ async fn read_buffered(
 /// Lambda-Runtime-Function-Response-Mode HTTP header to streaming". If the function fails after it
 /// has sent part of the response, the error is in the HTTP trailers. Returns `None` if the response
 /// was interrupted.
+// Harmless: `None` reports a failed read. A frame without data has the trailers.
 async fn read_streamed(
     sandbox: &WeakSandbox,
     id: &str,

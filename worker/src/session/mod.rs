@@ -16,6 +16,7 @@ use hearth_core::ids::{GrantSequence, Incarnation, MonotonicMs};
 use hearth_core::permits::{Grant, RenewalReply, ShrinkRequest, ShrinkResponse};
 use hearth_node::grpc::with_deadline;
 use hearth_node::health::Health;
+use hearth_node::telemetry::admit_log_line;
 use hearth_proto::convert::required_pool;
 use hearth_proto::internal::v1 as pb;
 use pb::worker_order::Order;
@@ -151,6 +152,12 @@ pub(crate) async fn run(
     }
 }
 
+fn log_no_session(controller: &str, cause: &impl std::fmt::Display) {
+    if let Some(suppressed) = admit_log_line("leader session") {
+        info!(controller, %cause, suppressed, "a controller did not open a session");
+    }
+}
+
 struct LeaderSearch {
     engine: Arc<Engine>,
     controllers: Controllers,
@@ -249,7 +256,8 @@ impl LeaderSearch {
         {
             return SessionEnd::Lost(false);
         }
-        let Ok(channel) = self.controllers.channel(addr) else {
+        let channel = self.controllers.channel(addr);
+        let Ok(channel) = channel.inspect_err(|error| log_no_session(addr, error)) else {
             return SessionEnd::Lost(false);
         };
         let mut client = WorkerRegistryClient::new(channel);
@@ -269,11 +277,7 @@ impl LeaderSearch {
                 SessionEnd::Rejected(status.message().to_owned())
             }
             Err(status) => {
-                debug!(
-                    controller = addr,
-                    status = status.message(),
-                    "there is no session with the leader"
-                );
+                log_no_session(addr, &status.message());
                 SessionEnd::Lost(false)
             }
         }

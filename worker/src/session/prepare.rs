@@ -138,6 +138,7 @@ impl PrepareTasks {
                 Package::ensure(&self.engine.sources.code, &key.account, &runnable.version).await
             }
         };
+        // Harmless: An error in `ensured` is returned below. A missing pack was reported above.
         if let Ok(package) = &ensured
             && runnable.is_native()
         {
@@ -186,11 +187,13 @@ impl PrepareTasks {
         let place = self.image_places.acquire(key.account.as_str()).await;
         let code = &self.engine.sources.code;
         let mut ensuring = std::pin::pin!(Package::ensure(code, &key.account, version));
+        // Harmless: After this timeout, the pull continues without its slot.
         if let Ok(ensured) = tokio::time::timeout(IMAGE_PLACE_LIMIT, &mut ensuring).await {
             return ensured;
         }
         drop(place);
         let ensured = tokio::time::timeout(IMAGE_LIMIT, ensuring).await;
+        // Harmless: The timeout is returned as an error.
         ensured.unwrap_or_else(|_| {
             let reason =
                 "its registry takes too long. Use a smaller image, or a registry that is nearer";

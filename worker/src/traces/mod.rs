@@ -91,14 +91,16 @@ impl Receiver<'_> {
     }
 
     async fn receive_datagrams(&self, socket: std::net::UdpSocket) {
-        let Ok(socket) = UdpSocket::from_std(socket) else {
+        let Ok(socket) = UdpSocket::from_std(socket).inspect_err(|error| self.warn(error)) else {
             return;
         };
         while socket.readable().await.is_ok() {
             // An idle sandbox has no buffer.
             let mut datagram = Vec::with_capacity(DATAGRAM_MAX_BYTES);
+            // Harmless: The readiness may be spurious, and then there is no datagram.
             if let Ok(length) = socket.try_recv_buf(&mut datagram) {
                 self.charge(length);
+                // Harmless: `store` writes the first error to the function's log.
                 drop(self.store(parse_datagram(&datagram, self.sandbox.clock.unix_ms())));
             }
             self.pace().await;
@@ -119,7 +121,7 @@ impl Receiver<'_> {
             let (timestamp_ms, message) = (record.end_ms(), &record.encode());
             self.charge(message.len());
             if let Some(store) = self.engine.logs.store() {
-                // The store counts what it drops.
+                // Harmless: The store counts what it drops.
                 let _ = store.append(
                     &key.account,
                     &group,

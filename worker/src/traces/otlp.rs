@@ -44,6 +44,7 @@ pub(super) async fn serve(receiver: &Receiver<'_>, mut listener: impl RuntimeApi
     let (sender, mut requests) = mpsc::channel::<Exchange>(1);
     let accepting = async {
         let mut connections = FuturesUnordered::new();
+        // Harmless: `accept` retries transient errors, so it fails only on a closed socket.
         while let Ok(stream) = accepted {
             connections.push(serve_connection(stream, sender.clone()).boxed());
             let mut next = std::pin::pin!(receiver.pace().then(|()| listener.accept()));
@@ -57,6 +58,7 @@ pub(super) async fn serve(receiver: &Receiver<'_>, mut listener: impl RuntimeApi
     };
     let handling = async {
         while let Some((request, response)) = requests.recv().await {
+            // Harmless: Sending fails only if the client has disconnected.
             drop(response.send(respond(receiver, request).await));
             receiver.pace().await;
         }
@@ -68,6 +70,7 @@ async fn serve_connection(stream: Box<dyn RuntimeApiStream>, requests: mpsc::Sen
     let service = service_fn(move |request| {
         let (requests, (sender, response)) = (requests.clone(), oneshot::channel());
         async move {
+            // Harmless: If the handler is gone, `response` returns an error.
             drop(requests.send((request, sender)).await);
             response.await
         }
@@ -79,6 +82,7 @@ async fn serve_connection(stream: Box<dyn RuntimeApiStream>, requests: mpsc::Sen
         .http2()
         .max_concurrent_streams(STREAMS_MAX)
         .initial_stream_window_size(u32::from(BUFFER_BYTES));
+    // Harmless: The function's exporter sees the failure of its connection.
     drop(server.serve_connection(TokioIo::new(stream), service).await);
 }
 
@@ -117,15 +121,15 @@ async fn respond(receiver: &Receiver<'_>, request: Request<Incoming>) -> Respons
 async fn read(receiver: &Receiver<'_>, mut body: Incoming) -> Result<Vec<u8>, SpanError> {
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
-        let data = frame
-            .map_err(|_| SpanError::ParseError)?
-            .into_data()
-            .unwrap_or_default();
+        let frame = frame.map_err(|_| SpanError::ParseError)?;
+        let Some(data) = frame.data_ref() else {
+            continue;
+        };
         receiver.charge(data.len());
         if bytes.len() + data.len() > REQUEST_MAX_BYTES {
             return Err(SpanError::TooLarge);
         }
-        bytes.extend_from_slice(&data);
+        bytes.extend_from_slice(data);
     }
     Ok(bytes)
 }
@@ -171,7 +175,7 @@ fn grpc_response(result: Result<Vec<u8>, SpanError>) -> Response<Body> {
         Err(error) => return Status::invalid_argument(error.to_string()).into_http(),
     };
     let length = u32::try_from(message.len())
-        .unwrap_or_default()
+        .expect("a response has only a count and one error")
         .to_be_bytes();
     let framed = Bytes::from([&[0][..], &length, &message].concat());
     let trailers = HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from(0))]);

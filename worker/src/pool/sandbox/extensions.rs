@@ -126,8 +126,7 @@ impl ExtensionState {
 
     pub(super) fn send(&mut self, place: usize, event: EventJson) {
         if let Some(waiting) = self.waiting.get_mut(place).and_then(Option::take) {
-            // If the extension's connection is closed, the sandbox waits for the extension until
-            // the deadline.
+            // Harmless: If the connection is closed, the extension's deadline expires.
             let _ = waiting.send(event);
         }
     }
@@ -420,6 +419,7 @@ impl Sandbox {
         match event {
             ProcessEvent::ExecFailed(SandboxProcess::Runtime, errno) => {
                 let program = "fork/exec of the runtime: ".to_owned() + &errno_text(errno);
+                // Harmless: It is rejected only if the init phase has already ended.
                 let _ = self.on_init_error(FunctionFailure::InvalidEntrypoint(program));
             }
             ProcessEvent::Ended(SandboxProcess::Runtime, status) => {
@@ -518,6 +518,7 @@ impl Sandbox {
             }
             State::Idle | State::Bound | State::Busy | State::Finishing => {
                 todo.pool.failed_idle = self.is_provisioned && life.state == State::Idle;
+                // Harmless: A state that rejects `Kill` needs no change.
                 if let Ok(transition) = life.state.on(Event::Kill) {
                     life.state = transition.next;
                 }

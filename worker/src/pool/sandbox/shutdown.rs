@@ -78,7 +78,7 @@ impl Sandbox {
             }
             ShutdownStep::NotifyExtensions => {
                 if let Some(processes) = self.launched.processes.get() {
-                    // An error is ignored, because a sandbox that has already exited needs no kill.
+                    // Harmless: A runtime that is still alive is killed with its sandbox.
                     let _ = processes.kill_runtime();
                 }
                 for place in ext.rules.on_shutdown() {

@@ -21,13 +21,14 @@ impl Sandbox {
     /// Sets the time after which the sandbox starts no more invocations, because its credentials
     /// expire.
     pub(crate) fn retire_at(&self, at: MonotonicMs) {
-        // A sandbox is launched only once, so the value is not set yet.
+        // Harmless: A sandbox is launched only once, so the value is not set yet.
         let _ = self.launched.retires_at.set(at);
     }
 
     /// Sets the runtime pack of the sandbox. Some time after the pack was replaced, the sandbox
     /// starts no more invocations.
     pub(crate) fn set_pack(&self, pack: &Arc<Pack>) {
+        // Harmless: A sandbox is launched only once, so the value is not set yet.
         let _ = self.launched.pack.set(Arc::clone(pack));
     }
 
@@ -85,6 +86,7 @@ impl Sandbox {
             drop(life);
             return self.perform(todo);
         }
+        // Harmless: The sandbox has left the phase that the deadline was for.
         let Ok(transition) = life.state.on(Event::Deadline) else {
             drop(life);
             return self.perform(todo);
@@ -153,6 +155,7 @@ impl Sandbox {
                 life.state = transition.next;
                 transition.outcome
             }
+            // Harmless: A sandbox that exits in any other state is only removed.
             Err(_) => Step::Remove,
         };
         match outcome {
@@ -205,6 +208,7 @@ impl Sandbox {
             },
             ..DeferredActions::default()
         };
+        // Harmless: A state that rejects `Kill` needs no change.
         if let Ok(transition) = life.state.on(Event::Kill) {
             life.state = transition.next;
         }
