@@ -86,7 +86,7 @@ impl Engine {
 
     /// Notes the id of the cluster's last restore, which is empty if it had none.
     pub(crate) fn set_restore_id(&self, id: String) {
-        *locked(&self.logs.uploads.restore_id) = id;
+        *self.logs.uploads.restore_id.lock() = id;
     }
 
     /// Starts a round of uploads now.
@@ -132,10 +132,6 @@ async fn run_blocking<T: Send + 'static>(
 ) -> Result<T, Status> {
     let done = blocking::run(work).await.map_err(internal)?;
     done.map_err(internal)
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> parking_lot::MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 /// Returns the next events by kind, as many as fill one segment. There are none after the last event.
@@ -264,7 +260,7 @@ impl Uploader {
         };
         let jobs = self.jobs(&mut outcome).await;
         outcome.is_idle = jobs.is_empty() && outcome.failure.is_none();
-        let before = locked(&self.cursors).clone();
+        let before = self.cursors.lock().clone();
         let permits = Semaphore::new(CONCURRENT);
         let mut running = FuturesUnordered::new();
         for (account, job) in jobs {
@@ -276,7 +272,7 @@ impl Uploader {
                 Err(failure) => outcome.failure = Some(failure),
             }
         }
-        let cursors = locked(&self.cursors).clone();
+        let cursors = self.cursors.lock().clone();
         if cursors != before {
             let file = self.cursors_file.clone();
             let write = move || std::fs::write(file, serde_json::to_vec(&cursors)?);
@@ -303,7 +299,7 @@ impl Uploader {
     /// that were uploaded after it. Records that it has are not counted twice.
     async fn reset_after_restore(&self) -> Result<(), Status> {
         let pending = &self.engine.logs.uploads.restore_id;
-        let id = locked(pending).clone();
+        let id = pending.lock().clone();
         if id.is_empty() {
             return Ok(());
         }
@@ -325,9 +321,9 @@ impl Uploader {
             .map_err(internal)?
             .map_err(internal)?
         {
-            locked(&self.cursors).clear();
+            self.cursors.lock().clear();
         }
-        locked(pending).clear();
+        pending.lock().clear();
         Ok(())
     }
 
@@ -347,7 +343,7 @@ impl Uploader {
             }
         }
         if let Some(store) = self.engine.logs.store() {
-            let (cursors, written) = (locked(&self.cursors), store.last_written());
+            let (cursors, written) = (self.cursors.lock(), store.last_written());
             for account in store.accounts() {
                 if cursors.get(&account).is_none_or(|after| *after < written) {
                     jobs.push((account, UploadJob::Logs(store.clone())));
@@ -381,7 +377,7 @@ impl Uploader {
     }
 
     async fn upload_logs(&self, account: AccountId, store: &LogStore) -> Result<bool, Status> {
-        let after = locked(&self.cursors).get(&account).copied().unwrap_or(0);
+        let after = self.cursors.lock().get(&account).copied().unwrap_or(0);
         let written = store.last_written();
         if written <= after {
             return Ok(false);
@@ -406,7 +402,7 @@ impl Uploader {
             }
             events = rest;
         }
-        locked(&self.cursors).insert(account, until);
+        self.cursors.lock().insert(account, until);
         Ok(until < written)
     }
 
@@ -428,7 +424,7 @@ impl Uploader {
         };
         let deadline = DEADLINE + Duration::from_secs(request.content.len() as u64 / SLOW_BYTES);
         let mut addrs = self.controllers.in_random_order(&self.engine.node_env);
-        let preferred = locked(&self.preferred).clone();
+        let preferred = self.preferred.lock().clone();
         addrs.sort_by_key(|addr| *addr != preferred);
         let mut failure = Status::unavailable("no controller is known");
         for addr in addrs {
@@ -436,7 +432,7 @@ impl Uploader {
             let mut client = SegmentStoreClient::new(channel);
             match with_deadline(client.upload(request.clone()), deadline).await {
                 Ok(_) => {
-                    *locked(&self.preferred) = addr;
+                    *self.preferred.lock() = addr;
                     return Ok(());
                 }
                 // The account is above a limit, which another controller must not circumvent.

@@ -17,7 +17,7 @@ use hearth_core::vpc::{
 };
 use hearth_node::NodeEnv;
 use hearth_proto::internal::v1 as pb;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use pb::catalog_client::CatalogClient;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
@@ -105,12 +105,8 @@ impl AddressLease {
 
 impl Drop for AddressLease {
     fn drop(&mut self) {
-        lock(&self.open.usage).free.push_back(self.address);
+        self.open.usage.lock().free.push_back(self.address);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 impl OpenInterface {
@@ -122,7 +118,7 @@ impl OpenInterface {
     }
 
     fn take(self: &Arc<Self>, key: &VersionKey, now_ms: u64) -> Option<AddressLease> {
-        let mut usage = lock(&self.usage);
+        let mut usage = self.usage.lock();
         let address = usage.free.pop_front()?;
         (usage.last_user, usage.used_ms) = (key.clone(), now_ms);
         let open = Arc::clone(self);
@@ -130,9 +126,9 @@ impl OpenInterface {
     }
 
     async fn set_firewall(&self, firewall: Firewall) -> std::io::Result<()> {
-        if lock(&self.usage).firewall != firewall {
+        if self.usage.lock().firewall != firewall {
             self.router.set_firewall(&firewall).await?;
-            lock(&self.usage).firewall = firewall;
+            self.usage.lock().firewall = firewall;
         }
         Ok(())
     }
@@ -191,7 +187,7 @@ impl VpcInterfaces {
 
     fn take(&self, key: &VersionKey, config: &VpcConfig) -> Option<AddressLease> {
         let now_ms = self.node_env.clock.monotonic_ms();
-        let open = lock(&self.open);
+        let open = self.open.lock();
         let mut fitting = open.iter().filter(|open| open.fits(&key.account, config));
         fitting.find_map(|open| open.take(key, now_ms))
     }
@@ -215,7 +211,7 @@ impl VpcInterfaces {
             id: id.clone(),
             subnets: config.subnet_ids.clone(),
             groups: config.security_group_ids.clone(),
-            in_use: sizes(&lock(&self.open)),
+            in_use: sizes(&self.open.lock()),
             devices: networks.devices(),
         };
         let reply = self.query_controllers(agreed, Some(wanted)).await;
@@ -245,7 +241,7 @@ impl VpcInterfaces {
         let loaded = open.set_firewall(created.firewall.clone());
         loaded.await.map_err(failed)?;
         let lease = open.take(key, now_ms);
-        lock(&self.open).push(open);
+        self.open.lock().push(open);
         self.apply(agreed, reply).await;
         lease.ok_or_else(|| NO_ADDRESS.to_owned())
     }
@@ -258,8 +254,8 @@ impl VpcInterfaces {
         is_due: impl Fn(&InterfaceUsage) -> bool,
     ) -> bool {
         let (now_ms, before) = (self.node_env.clock.monotonic_ms(), agreed.unused.len());
-        lock(&self.open).retain(|open| {
-            let mut usage = lock(&open.usage);
+        self.open.lock().retain(|open| {
+            let mut usage = open.usage.lock();
             if usage.free.len() < open.interface.secondary.len() {
                 usage.used_ms = now_ms;
             } else if is_due(&usage) {
@@ -275,7 +271,7 @@ impl VpcInterfaces {
     /// Updates the interfaces and firewalls in the kernel to match the controllers' response.
     async fn apply(&self, agreed: &mut ControllerView, reply: InterfacesReply) {
         let mut assigned = reply.interfaces;
-        let all = lock(&self.open).clone();
+        let all = self.open.lock().clone();
         for open in all {
             let is_same = |one: &AssignedInterface| one.interface == open.interface;
             let found = assigned.iter().position(is_same);
@@ -287,7 +283,7 @@ impl VpcInterfaces {
                 // removed the subnet, or has declared this worker dead.
                 None => {
                     warn!(id, "a network interface was taken from this worker");
-                    lock(&self.open).retain(|other| !Arc::ptr_eq(other, &open));
+                    self.open.lock().retain(|other| !Arc::ptr_eq(other, &open));
                     agreed.is_exact = false;
                     open.router.disconnect().await
                 }
@@ -333,7 +329,7 @@ impl VpcInterfaces {
     async fn reconcile(&self, is_due: impl Fn(&InterfaceUsage) -> bool) {
         let mut agreed = self.agreed.lock().await;
         self.close_idle(&mut agreed, is_due);
-        if agreed.is_exact && agreed.unused.is_empty() && lock(&self.open).is_empty() {
+        if agreed.is_exact && agreed.unused.is_empty() && self.open.lock().is_empty() {
             return;
         }
         match self.query_controllers(&mut agreed, None).await {
@@ -364,7 +360,7 @@ impl VpcInterfaces {
             }
         };
         ended.run_until_cancelled(following).await;
-        if !lock(&self.open).is_empty() {
+        if !self.open.lock().is_empty() {
             // Harmless: After a timeout, the next start of this worker releases the interfaces.
             let _ = tokio::time::timeout(DEADLINE, self.reconcile(|_| true)).await;
         }

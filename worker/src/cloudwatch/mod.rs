@@ -22,7 +22,7 @@ use hearth_core::metrics::{MINUTE_S, Metric, MetricBuffer, Point, Stats, embedde
 use hearth_logstore::segment::SegmentKind;
 use hearth_node::blocking;
 use hearth_node::clock::{SharedClock, next_multiple};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use store::MetricDatabase;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -107,10 +107,6 @@ pub(crate) struct SandboxCounters {
     invocations: VersionCounts,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 impl MetricsRecorder {
     /// Records the metrics in a log line that uses CloudWatch's embedded metric format. Other lines
     /// are ignored.
@@ -124,7 +120,7 @@ impl MetricsRecorder {
         if points.is_empty() {
             return;
         }
-        let mut table = locked(&self.printed);
+        let mut table = self.printed.lock();
         for point in &points {
             table.add(account, point);
         }
@@ -166,7 +162,7 @@ impl MetricsRecorder {
         version: &VersionKey,
     ) -> Option<SandboxCounters> {
         self.store.as_ref()?;
-        let mut functions = locked(&self.functions);
+        let mut functions = self.functions.lock();
         let invocations = Arc::clone(functions.entry(version.clone()).or_default());
         let all = Arc::clone(self);
         Some(SandboxCounters { all, invocations })
@@ -195,11 +191,11 @@ impl MetricsRecorder {
         exported: &FunctionMetrics,
     ) -> Vec<(AccountId, Vec<Point>)> {
         let mut functions = Vec::new();
-        locked(&self.functions).retain(|version, invocations| {
+        self.functions.lock().retain(|version, invocations| {
             // If only this map references the counters, the version has no sandbox left that could
             // add to them, so the entry can be removed.
             let is_used = Arc::strong_count(invocations) > 1;
-            let all = std::mem::take(&mut *locked(invocations));
+            let all = std::mem::take(&mut *invocations.lock());
             if !all.is_empty() {
                 functions.push((version.clone(), all));
             }
@@ -245,7 +241,7 @@ impl MetricsRecorder {
         }
         // Embedded metrics from log lines have a separate buffer, so that they cannot crowd out the
         // invocation metrics.
-        let mut printed = std::mem::take(&mut *locked(&self.printed));
+        let mut printed = std::mem::take(&mut *self.printed.lock());
         table.into_iter().chain(printed.take()).collect()
     }
 
@@ -303,7 +299,7 @@ impl SandboxCounters {
         let qualifier = function
             .split_once(':')
             .map_or("", |(_, qualifier)| qualifier);
-        let mut all = locked(&self.invocations);
+        let mut all = self.invocations.lock();
         let is_same =
             |counts: &InvocationCounts| counts.at_s == at_s && counts.qualifier == qualifier;
         let found = all.iter().position(is_same);
@@ -662,6 +658,6 @@ mod tests {
         let rows = store.read(&key.account, &query).unwrap();
         let sums: Vec<f64> = rows.iter().map(|row| row.stats.sum).collect();
         assert_eq!(sums, [2.0, 1.0, 40.0, 1.0, 5.0]);
-        assert!(locked(&measured.functions).is_empty());
+        assert!(measured.functions.lock().is_empty());
     }
 }

@@ -26,7 +26,6 @@ use rusqlite::{Connection, Result, params};
 use tracing::{info, warn};
 
 use super::changes::{self, ChangeSource, ChangedRows};
-use super::locked;
 use super::store::{open_or_replace, signed, unsigned};
 use crate::pool::Engine;
 
@@ -152,7 +151,7 @@ impl UsageMeter {
     pub(crate) fn submit(self: &Arc<Self>) {
         let has_usage = self.requests.load(Ordering::Acquire) > 0;
         if has_usage && !self.is_waiting.swap(true, Ordering::AcqRel) {
-            locked(&self.usage.waiting).push(Arc::clone(self));
+            self.usage.waiting.lock().push(Arc::clone(self));
         }
     }
 
@@ -296,15 +295,15 @@ impl UsageStore {
 
     /// Whether [`Self::write`] has nothing to do. Does not block.
     fn is_idle(&self) -> bool {
-        locked(&self.waiting).is_empty() && !self.is_behind.load(Ordering::Acquire)
+        self.waiting.lock().is_empty() && !self.is_behind.load(Ordering::Acquire)
     }
 
     fn write_all(&self, own: Vec<UsageRecord>, more: &[UsageRecord]) -> bool {
         // Take the writer's lock before draining the meters. Otherwise a concurrent caller could
         // find them empty and return before their usage is on disk.
-        let mut writer = locked(&self.writer);
+        let mut writer = self.writer.lock();
         self.is_behind.store(true, Ordering::Release);
-        let waiting = std::mem::take(&mut *locked(&self.waiting));
+        let waiting = std::mem::take(&mut *self.waiting.lock());
         let hour_s = self.hour_s();
         let counted = waiting.iter().flat_map(|meter| meter.take(hour_s));
         for mut used in counted.chain(own).filter(|used| used.amount > 0) {
@@ -338,19 +337,19 @@ impl UsageStore {
     /// Adds usage to the result of the next call to [`UsageStore::take_counted`].
     fn count(&self, used: &UsageRecord) {
         if let Some(item) = BillableItem::from_id(&used.item) {
-            *locked(&self.counted).entry(item).or_default() += used.amount;
+            *self.counted.lock().entry(item).or_default() += used.amount;
         }
     }
 
     /// Returns the usage since the last call, by item.
     pub(crate) fn take_counted(&self) -> BTreeMap<BillableItem, u64> {
-        std::mem::take(&mut *locked(&self.counted))
+        std::mem::take(&mut *self.counted.lock())
     }
 
     /// Returns the written usage that matches a query. A result with more than [`ROWS_MAX`] rows is
     /// incomplete.
     pub(crate) fn read(&self, query: &Query) -> Result<Vec<UsageRecord>> {
-        let reader = locked(&self.reader);
+        let reader = self.reader.lock();
         let mut select = reader.prepare_cached(READ)?;
         let account = query.account.as_ref().map(AccountId::as_str);
         let mut all = Vec::new();
@@ -385,7 +384,7 @@ impl ChangeSource for UsageStore {
     }
 
     fn accounts(&self) -> Result<Vec<AccountId>> {
-        let writer = locked(&self.writer);
+        let writer = self.writer.lock();
         let all = changes::accounts(&writer.connection)?;
         self.may_have_changes
             .store(!all.is_empty(), Ordering::Release);
@@ -393,7 +392,7 @@ impl ChangeSource for UsageStore {
     }
 
     fn changes(&self, account: &AccountId) -> Result<ChangedRows> {
-        changes::read(&locked(&self.reader), CHANGES, account, |row| {
+        changes::read(&self.reader.lock(), CHANGES, account, |row| {
             let record = SegmentRecord {
                 at_ms: unsigned(row.get(2)?).saturating_mul(1_000),
                 source: self.source,
@@ -406,13 +405,13 @@ impl ChangeSource for UsageStore {
     }
 
     fn mark_all(&self) -> Result<()> {
-        let writer = locked(&self.writer);
+        let writer = self.writer.lock();
         self.may_have_changes.store(true, Ordering::Release);
         writer.connection.execute_batch(MARK_ALL)
     }
 
     fn acknowledge(&self, account: &AccountId, last: i64) -> Result<()> {
-        changes::acknowledge(&locked(&self.writer).connection, account, last)
+        changes::acknowledge(&self.writer.lock().connection, account, last)
     }
 }
 
@@ -508,7 +507,7 @@ mod tests {
     fn a_failed_write_leaves_the_usage_of_gateways_to_them() {
         let dir = tempfile::tempdir().unwrap();
         let usage = UsageStore::open(dir.path(), &clock()).unwrap();
-        let sql = |sql: &str| locked(&usage.reader).execute_batch(sql).unwrap();
+        let sql = |sql: &str| usage.reader.lock().execute_batch(sql).unwrap();
         let used = |item: BillableItem, amount| UsageRecord {
             at_s: HOUR,
             account: "123456789012".parse().unwrap(),

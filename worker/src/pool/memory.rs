@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use hearth_core::ids::{AccountId, MonotonicMs, VersionKey};
 use hearth_core::name::FunctionName;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::capacity::Reservation;
@@ -128,10 +128,6 @@ impl FunctionShare {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 impl MemoryLedger {
     pub(crate) fn new(policy: MemoryPolicy) -> Arc<Self> {
         Arc::new(Self {
@@ -186,7 +182,7 @@ impl MemoryLedger {
         key: &VersionKey,
         limit_mib: u32,
     ) -> Arc<VersionMemory> {
-        let mut accounts = lock(&self.accounts);
+        let mut accounts = self.accounts.lock();
         let account = accounts.entry(key.account.clone()).or_default();
         Arc::new(VersionMemory {
             ledger: Arc::clone(self),
@@ -202,7 +198,7 @@ impl MemoryLedger {
 
     /// Replaces all reservations.
     pub(super) fn set_reservations(&self, reservations: &[Reservation]) {
-        let mut accounts = lock(&self.accounts);
+        let mut accounts = self.accounts.lock();
         let mut wanted = BTreeMap::new();
         for one in reservations {
             let account = accounts.entry(one.account.clone()).or_default();
@@ -212,7 +208,7 @@ impl MemoryLedger {
         for (id, account) in &*accounts {
             for (name, function) in &account.functions {
                 let wanted = wanted.get(&(id, name));
-                self.update_share(&account.share, &mut lock(function), |share| {
+                self.update_share(&account.share, &mut function.lock(), |share| {
                     share.sandbox_mib = wanted.map(|one| one.sandbox_mib.into());
                     share.reservation_mib = wanted.map_or(0, |one| {
                         u64::from(one.sandboxes) * u64::from(one.sandbox_mib)
@@ -240,12 +236,12 @@ impl MemoryLedger {
 
     /// Removes old ceilings and unused entries.
     pub(super) fn sweep(&self, now: MonotonicMs) {
-        let mut accounts = lock(&self.accounts);
+        let mut accounts = self.accounts.lock();
         self.account_ceiling.expire(now);
         accounts.retain(|_, account| {
             account.share.function_ceiling.expire(now);
             let functions = &mut account.functions;
-            functions.retain(|_, one| Arc::strong_count(one) > 1 || lock(one).reservation_mib > 0);
+            functions.retain(|_, one| Arc::strong_count(one) > 1 || one.lock().reservation_mib > 0);
             !functions.is_empty()
         });
     }
@@ -299,11 +295,11 @@ impl VersionMemory {
     }
 
     pub(super) fn share(&self) -> FunctionShare {
-        *lock(&self.function)
+        *self.function.lock()
     }
 
     pub(super) fn update_profile(&self, change: impl FnOnce(&mut MemoryProfile)) {
-        let mut profile = lock(&self.profile);
+        let mut profile = self.profile.lock();
         change(&mut profile);
         let mib = profile.estimate_mib(self.ledger.policy, self.limit_mib);
         self.estimate_mib.store(mib, Relaxed);
@@ -340,7 +336,7 @@ impl VersionMemory {
     /// Makes larger accounts shrink in favour of this version, or else larger functions of its own
     /// account. Does nothing if the version has its fair share.
     pub(super) fn claim_share(&self, shortage: MemoryShortage, now: MonotonicMs) {
-        let accounts = lock(&self.ledger.accounts);
+        let accounts = self.ledger.accounts.lock();
         let ceiling = |usages, own_mib| {
             let wanted_mib = claimed_mib(own_mib, self.estimate_mib(), self.is_measured());
             fair_ceiling(usages, wanted_mib, shortage.mib)
@@ -353,7 +349,7 @@ impl VersionMemory {
             .values()
             .filter(|one| Arc::ptr_eq(&one.share, &self.account));
         let functions = own.flat_map(|one| one.functions.values());
-        let usages = functions.map(|one| lock(one).unreserved_mib());
+        let usages = functions.map(|one| one.lock().unreserved_mib());
         if let Some(mib) = ceiling(usages.collect(), self.share().unreserved_mib()) {
             self.account.function_ceiling.lower(mib, now);
         }
@@ -419,7 +415,7 @@ impl MemoryCharge {
     fn admit_with(&mut self, mib: u64, class: AdmissionClass) -> Result<(), MemoryShortage> {
         let (version, ledger) = (&*self.version, &*self.version.ledger);
         let (totals, own_mib) = (&ledger.totals, self.footprint.admitted_mib());
-        let mut share = lock(&version.function);
+        let mut share = version.function.lock();
         let mut rest = *share;
         rest.admitted_mib -= own_mib;
         let owner = OwnerUsage {
@@ -474,7 +470,7 @@ impl MemoryCharge {
             let version = &self.version;
             version
                 .ledger
-                .update_share(&version.account, &mut lock(&version.function), |share| {
+                .update_share(&version.account, &mut version.function.lock(), |share| {
                     share.admitted_mib += self.footprint.admitted_mib();
                 });
         }
@@ -516,7 +512,7 @@ impl MemoryCharge {
         let mut after = self.footprint;
         change(&mut after);
         // Memory returns to its reservation before other functions can see it as free.
-        self.record(&mut lock(&self.version.function), after);
+        self.record(&mut self.version.function.lock(), after);
         let admitted = &self.version.ledger.totals.admitted;
         admitted.replace(self.footprint.admitted_mib(), after.admitted_mib());
         self.footprint = after;
@@ -726,7 +722,7 @@ mod tests {
             ledger.sweep(NOW);
             prop_assert_eq!(ledger.free_mib(), 4_096);
             prop_assert_eq!(ledger.totals.worst_case.mib() + ledger.totals.exiting.mib(), 0);
-            prop_assert!(lock(&ledger.accounts).is_empty());
+            prop_assert!(ledger.accounts.lock().is_empty());
         }
     }
 
