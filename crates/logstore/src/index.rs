@@ -304,7 +304,7 @@ impl StoreIndex {
     /// Returns the keys of all log groups, and for each the metadata needed to decide which
     /// segments to delete.
     pub(crate) fn group_infos(&self) -> (Vec<GroupKey>, Vec<GroupInfo>) {
-        let facts = |(seq, segment): (&u64, &Segment)| SegmentInfo {
+        let info = |(seq, segment): (&u64, &Segment)| SegmentInfo {
             seq: *seq,
             bytes: segment.file_bytes(),
             index_bytes: segment.table.memory_bytes(),
@@ -314,7 +314,7 @@ impl StoreIndex {
         let group = |(key, segments): (&GroupKey, &Segments)| GroupInfo {
             account: Some(key.account.clone()),
             retention: self.retention.get(key).copied(),
-            segments: segments.iter().map(facts).collect(),
+            segments: segments.iter().map(info).collect(),
         };
         let keys = self.groups.keys().cloned().collect();
         (keys, self.groups.iter().map(group).collect())

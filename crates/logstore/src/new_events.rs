@@ -90,9 +90,9 @@ impl Segment {
     fn streams(&self) -> Vec<Option<StreamName>> {
         let mut streams = vec![None; self.table.rows().count()];
         for (name, row) in self.table.rows() {
-            let place = usize::try_from(row.number).ok();
-            if let Some(place) = place.and_then(|place| streams.get_mut(place)) {
-                *place = Some(name.clone());
+            let slot = usize::try_from(row.number).ok();
+            if let Some(slot) = slot.and_then(|slot| streams.get_mut(slot)) {
+                *slot = Some(name.clone());
             }
         }
         streams

@@ -67,29 +67,29 @@ pub(crate) fn is_aged(opened_ms: u64, now: UnixMs, options: &StoreOptions) -> bo
 
 /// Returns the closed segments in which every event has expired.
 pub(crate) fn expired(groups: &[GroupInfo], now: UnixMs) -> BTreeSet<SegmentPosition> {
-    let mut places = BTreeSet::new();
-    for (group, facts) in groups.iter().enumerate() {
-        let Some(days) = facts.retention else {
+    let mut positions = BTreeSet::new();
+    for (group, info) in groups.iter().enumerate() {
+        let Some(days) = info.retention else {
             continue;
         };
         let is_over = |s: &SegmentInfo| !s.is_active && days.is_expired(s.last_ms, now);
-        let over = (0..).zip(&facts.segments).filter(|(_, s)| is_over(s));
-        places.extend(over.map(|(segment, _)| (group, segment)));
+        let over = (0..).zip(&info.segments).filter(|(_, s)| is_over(s));
+        positions.extend(over.map(|(segment, _)| (group, segment)));
     }
-    places
+    positions
 }
 
 /// Returns the segments to delete so that the store is within its limits. It repeatedly picks the
 /// oldest segment of the largest account's largest group until there is enough room. An active
 /// segment is the newest of its group, so it is deleted last.
 pub(crate) fn surplus(groups: &[GroupInfo], excess: LimitExcess) -> BTreeSet<SegmentPosition> {
-    let mut places = BTreeSet::new();
-    reclaim(groups, excess.bytes, |s| s.bytes, &mut places);
-    let freed_by = |place: &SegmentPosition| groups[place.0].segments[place.1].index_bytes;
-    let freed: u64 = places.iter().map(freed_by).sum();
+    let mut positions = BTreeSet::new();
+    reclaim(groups, excess.bytes, |s| s.bytes, &mut positions);
+    let freed_by = |position: &SegmentPosition| groups[position.0].segments[position.1].index_bytes;
+    let freed: u64 = positions.iter().map(freed_by).sum();
     let left = excess.index_bytes.saturating_sub(freed);
-    reclaim(groups, left, |s| s.index_bytes, &mut places);
-    places
+    reclaim(groups, left, |s| s.index_bytes, &mut positions);
+    positions
 }
 
 /// Selects segments for deletion until they free at least `excess`. `measure` returns the amount
@@ -98,7 +98,7 @@ fn reclaim(
     groups: &[GroupInfo],
     mut excess: u64,
     measure: fn(&SegmentInfo) -> u64,
-    places: &mut BTreeSet<SegmentPosition>,
+    positions: &mut BTreeSet<SegmentPosition>,
 ) {
     if excess == 0 {
         return;
@@ -106,11 +106,11 @@ fn reclaim(
     // An account has its remaining size, and a heap with the remaining size of each group and the
     // position of its oldest segment.
     let mut accounts: BTreeMap<_, (u64, BinaryHeap<_>)> = BTreeMap::new();
-    for (group, facts) in groups.iter().enumerate() {
-        let oldest = (0..facts.segments.len()).find(|s| !places.contains(&(group, *s)));
+    for (group, info) in groups.iter().enumerate() {
+        let oldest = (0..info.segments.len()).find(|s| !positions.contains(&(group, *s)));
         if let Some(oldest) = oldest {
-            let left: u64 = facts.segments[oldest..].iter().map(measure).sum();
-            let (size, largest) = accounts.entry(&facts.account).or_default();
+            let left: u64 = info.segments[oldest..].iter().map(measure).sum();
+            let (size, largest) = accounts.entry(&info.account).or_default();
             *size += left;
             largest.push((left, Reverse(group), oldest));
         }
@@ -121,7 +121,7 @@ fn reclaim(
     {
         let segments = &groups[group].segments;
         let freed = measure(&segments[oldest]);
-        places.insert((group, oldest));
+        positions.insert((group, oldest));
         *size -= freed;
         excess = excess.saturating_sub(freed);
         if oldest + 1 < segments.len() {
@@ -178,12 +178,12 @@ mod tests {
 
     #[test]
     fn a_segment_expires_with_its_last_event() {
-        let mut facts = group(&[1, 1, 1, 1]);
-        facts.segments[3].is_active = true;
+        let mut info = group(&[1, 1, 1, 1]);
+        info.segments[3].is_active = true;
         let groups = |retention| {
             [GroupInfo {
                 retention,
-                ..facts.clone()
+                ..info.clone()
             }]
         };
         let now = UnixMs(3 * DAY_MS);
@@ -240,16 +240,16 @@ mod tests {
             sizes in prop::collection::vec(prop::collection::vec(1_u64..100, 0..6), 0..6), excess in 0_u64..2_000,
         ) {
             let groups: Vec<_> = sizes.iter().map(|bytes| group(bytes)).collect();
-            let places = surplus(&groups, LimitExcess { bytes: excess, index_bytes: 0 });
-            let size = |place: &SegmentPosition| sizes[place.0][place.1];
-            let freed: u64 = places.iter().map(size).sum();
+            let positions = surplus(&groups, LimitExcess { bytes: excess, index_bytes: 0 });
+            let size = |position: &SegmentPosition| sizes[position.0][position.1];
+            let freed: u64 = positions.iter().map(size).sum();
             let all: u64 = sizes.iter().flatten().sum();
             prop_assert!(freed >= excess.min(all));
             // The oldest segments of each group are deleted, and not more than necessary.
-            for (group, segment) in &places {
-                prop_assert!((0..*segment).all(|older| places.contains(&(*group, older))));
+            for (group, segment) in &positions {
+                prop_assert!((0..*segment).all(|older| positions.contains(&(*group, older))));
             }
-            prop_assert!(places.is_empty() || freed - excess.min(freed) < 100);
+            prop_assert!(positions.is_empty() || freed - excess.min(freed) < 100);
         }
     }
 }

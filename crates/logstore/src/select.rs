@@ -99,9 +99,9 @@ mod tests {
 
     use super::*;
 
-    fn event(place: u64, bytes: usize) -> StoredEvent {
+    fn event(time: u64, bytes: usize) -> StoredEvent {
         StoredEvent {
-            at: EventPosition::new(place, 0, 0),
+            at: EventPosition::new(time, 0, 0),
             ingested_ms: 0,
             stream: "s".parse().unwrap(),
             message: vec![b'x'; bytes].into(),
@@ -111,11 +111,11 @@ mod tests {
     proptest! {
         #[test]
         fn selections_together_are_all_events_once_in_order(
-            places in prop::collection::btree_set(0_u64..200, 0..60).prop_map(|s| s.into_iter().collect::<Vec<_>>()).prop_shuffle(),
+            times in prop::collection::btree_set(0_u64..200, 0..60).prop_map(|s| s.into_iter().collect::<Vec<_>>()).prop_shuffle(),
             sizes in prop::collection::vec(0_usize..2_000, 60), from in 0_u64..100, to in 100_u64..200,
             is_ascending: bool, max_events in 1_usize..9, max_bytes in 1_usize..4_000,
         ) {
-            let events: Vec<_> = places.iter().zip(sizes).map(|(place, bytes)| event(*place, bytes)).collect();
+            let events: Vec<_> = times.iter().zip(sizes).map(|(time, bytes)| event(*time, bytes)).collect();
             let bounds = EventPosition::start_of(from)..EventPosition::start_of(to);
             let (mut seen, mut left) = (Vec::new(), Some(bounds));
             while let Some(bounds) = left {

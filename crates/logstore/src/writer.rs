@@ -312,9 +312,9 @@ impl Writer {
         self.is_swept = monotonic_ms.saturating_sub(self.swept_ms) >= SWEEP_MS;
         if self.is_swept {
             self.swept_ms = monotonic_ms;
-            let (keys, facts) = shared.index().group_infos();
-            for (group, segment) in plan::expired(&facts, now) {
-                self.delete(&keys[group], facts[group].segments[segment].seq);
+            let (keys, infos) = shared.index().group_infos();
+            for (group, segment) in plan::expired(&infos, now) {
+                self.delete(&keys[group], infos[group].segments[segment].seq);
             }
             // Purge deleted events again. If the clock is behind, events written after a deletion
             // can get an ingestion time before the deletion horizon.
@@ -370,25 +370,25 @@ impl Writer {
             bytes: options.limit_bytes(disk.available_bytes()),
             index_bytes: options.index_bytes,
         };
-        let (excess, keys, facts, places): (_, _, _, Vec<SegmentPosition>) = {
+        let (excess, keys, infos, positions): (_, _, _, Vec<SegmentPosition>) = {
             let index = self.shared.index();
             let excess = index.excess(more, limits);
             if excess == LimitExcess::default() {
                 return;
             }
-            let (keys, facts) = index.group_infos();
-            let places = plan::surplus(&facts, excess).into_iter().collect();
-            (excess, keys, facts, places)
+            let (keys, infos) = index.group_infos();
+            let positions = plan::surplus(&infos, excess).into_iter().collect();
+            (excess, keys, infos, positions)
         };
         if excess.bytes == 0 {
             self.log_index_full(limits.index_bytes);
         }
         debug!(
-            segments = places.len(),
+            segments = positions.len(),
             "the oldest log segments are deleted to free space"
         );
-        for (group, segment) in places {
-            self.delete(&keys[group], facts[group].segments[segment].seq);
+        for (group, segment) in positions {
+            self.delete(&keys[group], infos[group].segments[segment].seq);
         }
     }
 

@@ -133,8 +133,8 @@ impl ControllerClient {
     /// each attempt to [`Self::record_attempt`].
     pub(crate) fn in_order(&self) -> Vec<Arc<ControllerPeer>> {
         let known = self.known.load();
-        let facts: Vec<ControllerStatus> = known.iter().map(|c| c.facts()).collect();
-        let order = hedge::order(&facts, self.preferred.load(Relaxed), self.now());
+        let statuses: Vec<ControllerStatus> = known.iter().map(|c| c.status()).collect();
+        let order = hedge::order(&statuses, self.preferred.load(Relaxed), self.now());
         order
             .into_iter()
             .map(|index| Arc::clone(&known[index]))
@@ -357,7 +357,7 @@ impl ControllerPeer {
         self.channel.clone()
     }
 
-    fn facts(&self) -> ControllerStatus {
+    fn status(&self) -> ControllerStatus {
         let failed_at = self.failed_at.load(Relaxed).checked_sub(1);
         ControllerStatus {
             failed_at: failed_at.map(MonotonicMs),

@@ -194,13 +194,13 @@ impl Messages for MessageLog {
         self.keep(message, None, true).await.map(drop)
     }
 
-    async fn send(&self, message: OutgoingMessage, terms: MessageOptions) -> Result<SendReceipt> {
-        let terms = pb::QueueOptions {
-            retention_ms: u64::try_from(terms.keep.as_millis()).unwrap_or(u64::MAX),
-            group: terms.group,
-            deduplication_id: terms.unique,
+    async fn send(&self, message: OutgoingMessage, options: MessageOptions) -> Result<SendReceipt> {
+        let options = pb::QueueOptions {
+            retention_ms: u64::try_from(options.keep.as_millis()).unwrap_or(u64::MAX),
+            group: options.group,
+            deduplication_id: options.unique,
         };
-        let stored = self.keep(message, Some(terms), false).await?;
+        let stored = self.keep(message, Some(options), false).await?;
         Ok(SendReceipt {
             id: stored.id,
             number: stored.number,

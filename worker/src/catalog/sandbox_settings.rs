@@ -55,9 +55,9 @@ impl WorkerPolicy {
         version: &FunctionVersion,
     ) -> Result<SandboxSettings, String> {
         // Gateways check the placement too, but a gateway may not know of a recent change yet.
-        let place = function.placement(version);
-        if !place.selector.selects(&self.labels) {
-            return Err(place.no_workers_message());
+        let placement = function.placement(version);
+        if !placement.selector.selects(&self.labels) {
+            return Err(placement.no_workers_message());
         }
         let tag = |name: &str| function.tags.get(name).map(String::as_str);
         let driver = function.isolation.driver(&self.sandbox, tag(SANDBOX_TAG))?;

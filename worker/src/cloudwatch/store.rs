@@ -437,11 +437,11 @@ fn find_or_create_metric(
 
 /// Adds values to those stored for a timestamp.
 fn write(tx: &Transaction<'_>, id: i64, step_s: u64, at_s: u64, new: &Stats) -> Result<()> {
-    let place = [at_s / DAY_S, unsigned(id), step_s, at_s].map(signed);
+    let primary_key = [at_s / DAY_S, unsigned(id), step_s, at_s].map(signed);
     let mut find = tx.prepare_cached(
         "SELECT count, sum, min, max, bins FROM points WHERE day = ?1 AND metric = ?2 AND step = ?3 AND at = ?4",
     )?;
-    let known = find.query_row(place, |row| stats(row, 0, true));
+    let known = find.query_row(primary_key, |row| stats(row, 0, true));
     let mut all = known.optional()?.unwrap_or_default();
     all.merge(new);
     let bins = Some(all.bins()).filter(|bins| !bins.is_empty());
@@ -449,7 +449,7 @@ fn write(tx: &Transaction<'_>, id: i64, step_s: u64, at_s: u64, new: &Stats) -> 
     let mut insert = tx.prepare_cached(
         "INSERT OR REPLACE INTO points VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9)",
     )?;
-    let [day, metric, step, at] = place;
+    let [day, metric, step, at] = primary_key;
     insert.execute(params![
         day, metric, step, at, all.count, all.sum, all.min, all.max, bins
     ])?;

@@ -59,7 +59,7 @@ struct PartialInvocation {
 struct FrameReader {
     engine: Arc<Engine>,
     outbox: Arc<Outbox>,
-    terms: Arc<HeartbeatLease>,
+    lease: Arc<HeartbeatLease>,
     assembling: HashMap<u64, PartialInvocation>,
     /// Slots for starts that wait for their function's document.
     learning: Arc<Semaphore>,
@@ -76,13 +76,13 @@ pub(super) async fn run(
     caller: &Extensions,
     frames: &mut IncomingFrames<pb::GatewayFrame>,
     outbox: Arc<Outbox>,
-    terms: Arc<HeartbeatLease>,
+    lease: Arc<HeartbeatLease>,
     transport: Transport,
 ) {
     let mut reader = FrameReader {
         engine,
         outbox,
-        terms,
+        lease,
         assembling: HashMap::new(),
         learning: Arc::new(Semaphore::new(LEARNING_MAX)),
         peer: caller.get::<Peer>().map(|peer| peer.addr),
@@ -132,7 +132,7 @@ impl FrameReader {
                 let endpoint = &self.engine.sources.endpoint;
                 self.listed = endpoint.register_gateway(&hello, self.peer, self.transport);
             }
-            Some(Frame::HeartbeatReply(response)) => self.terms.on_response(&response),
+            Some(Frame::HeartbeatReply(response)) => self.lease.on_response(&response),
             // A frame type that this worker does not know comes from a newer gateway, and is
             // ignored.
             None => {}
@@ -266,7 +266,7 @@ impl FrameReader {
     }
 
     fn has_lease(&self) -> bool {
-        self.terms
+        self.lease
             .allows_invocation(self.engine.node_env.clock.monotonic_ms())
     }
 
@@ -301,12 +301,12 @@ impl FrameReader {
             return begin_start(&self.engine, &self.outbox, &key, start);
         }
         // Harmless: Too many starts wait for the catalog. The gateway gets the rejection.
-        let Ok(place) = Arc::clone(&self.learning).try_acquire_owned() else {
+        let Ok(slot) = Arc::clone(&self.learning).try_acquire_owned() else {
             return reject_start(&self.outbox, start, No::UnknownVersion, String::new());
         };
         let (engine, outbox) = (Arc::clone(&self.engine), Arc::clone(&self.outbox));
         self.engine.work.tasks.spawn(async move {
-            let _place = place;
+            let _slot = slot;
             // If the document does not arrive, the start is rejected below.
             engine.sources.catalog.wait_for(&key, DOCUMENT_LIMIT).await;
             begin_start(&engine, &outbox, &key, start);

@@ -21,9 +21,9 @@ pub(super) fn send_heartbeat(engine: &Engine, outbox: &Outbox) {
 }
 
 /// Sends heartbeats for as long as the stream lives, at the gateway's interval.
-pub(super) async fn send(engine: &Engine, outbox: &Outbox, terms: &HeartbeatLease) {
+pub(super) async fn send(engine: &Engine, outbox: &Outbox, lease: &HeartbeatLease) {
     loop {
-        match terms.until_next() {
+        match lease.until_next() {
             // One wake-up serves all gateways. The longer intervals of a large cluster stay spread.
             pause if pause == Duration::from_millis(HEARTBEAT_MS) => {
                 tick(&engine.node_env.clock, pause).await
@@ -98,19 +98,19 @@ mod tests {
     #[test]
     fn a_lease_lasts_from_the_newest_response_to_a_heartbeat() {
         assert!(HeartbeatLease::new(Transport::InProcess).allows_invocation(9_999));
-        let terms = HeartbeatLease::new(Transport::Network);
-        assert!(!terms.allows_invocation(0), "no answer yet");
-        terms.on_response(&heartbeat_response(1_000, 0));
-        terms.on_response(&heartbeat_response(900, 0));
-        assert!(terms.allows_invocation(1_000 + LEASE_MS - 1));
-        assert!(!terms.allows_invocation(1_000 + LEASE_MS));
+        let lease = HeartbeatLease::new(Transport::Network);
+        assert!(!lease.allows_invocation(0), "no answer yet");
+        lease.on_response(&heartbeat_response(1_000, 0));
+        lease.on_response(&heartbeat_response(900, 0));
+        assert!(lease.allows_invocation(1_000 + LEASE_MS - 1));
+        assert!(!lease.allows_invocation(1_000 + LEASE_MS));
     }
 
     #[test]
     fn longer_heartbeat_intervals_give_longer_leases() {
-        let terms = HeartbeatLease::new(Transport::Network);
-        terms.on_response(&heartbeat_response(0, 500));
-        assert_eq!(terms.lock().interval.interval_ms, 500);
-        assert!(terms.allows_invocation(1_999) && !terms.allows_invocation(2_000));
+        let lease = HeartbeatLease::new(Transport::Network);
+        lease.on_response(&heartbeat_response(0, 500));
+        assert_eq!(lease.lock().interval.interval_ms, 500);
+        assert!(lease.allows_invocation(1_999) && !lease.allows_invocation(2_000));
     }
 }

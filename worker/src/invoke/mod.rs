@@ -92,19 +92,19 @@ impl InvocationService {
         transport: Transport,
     ) {
         let engine = Arc::clone(&self.engine);
-        let terms = Arc::new(heartbeat::HeartbeatLease::new(transport));
+        let lease = Arc::new(heartbeat::HeartbeatLease::new(transport));
         let mut unasked = send_unsolicited(&engine, &outbox);
         // Within one process, neither role can pause or fail alone.
         if transport != Transport::InProcess {
             // The heartbeat is sent first, so that its response arrives before the first invocation.
             heartbeat::send_heartbeat(&engine, &outbox);
-            unasked.push(heartbeat::send(&engine, &outbox, &terms).boxed());
+            unasked.push(heartbeat::send(&engine, &outbox, &lease).boxed());
         }
         unasked.push(self.token.cancelled().boxed());
-        let (to, terms) = (Arc::clone(&outbox), Arc::clone(&terms));
+        let (to, lease) = (Arc::clone(&outbox), Arc::clone(&lease));
         // Harmless: The branches have no errors.
         tokio::select! {
-            () = exchange::run(Arc::clone(&engine), caller, frames, to, terms, transport) => {}
+            () = exchange::run(Arc::clone(&engine), caller, frames, to, lease, transport) => {}
             _ = unasked.next() => {}
         }
         outbox.send_closing();

@@ -170,7 +170,7 @@ impl SandboxLog {
 
     /// Returns the group and the stream of the log.
     pub(crate) fn names(&self) -> (&GroupName, &StreamName) {
-        (&self.sink.place.group, &self.sink.place.stream)
+        (&self.sink.destination.group, &self.sink.destination.stream)
     }
 
     /// Sends all further output to telemetry too.
@@ -463,7 +463,7 @@ mod tests {
         _dir: tempfile::TempDir,
     }
 
-    fn place() -> LogDestination {
+    fn destination() -> LogDestination {
         LogDestination {
             account: "123456789012".parse().unwrap(),
             group: "g".parse().unwrap(),
@@ -481,7 +481,7 @@ mod tests {
         let random = SystemRandom::shared();
         let (store, writer) = LogStore::open(dir.path(), options, clock.clone(), random).unwrap();
         let level = logging.application_level;
-        let sink = LogSink::new(Some(store.clone()), clock.clone(), place(), level);
+        let sink = LogSink::new(Some(store.clone()), clock.clone(), destination(), level);
         let version = Arc::new(VersionLog::new("f".to_owned()));
         Fixture {
             log: SandboxLog::new(version, sink, logging, None),
@@ -507,7 +507,7 @@ mod tests {
                 is_ascending: true,
                 looked_at: usize::MAX,
             };
-            let LogDestination { account, group, .. } = place();
+            let LogDestination { account, group, .. } = destination();
             let events = self.store.events(&account, &group, query);
             events
                 .map(|event| {
@@ -776,7 +776,12 @@ mod tests {
 
     #[test]
     fn without_a_store_nothing_is_held() {
-        let sink = LogSink::new(None, Arc::new(ManualClock::new(NOW_MS)), place(), None);
+        let sink = LogSink::new(
+            None,
+            Arc::new(ManualClock::new(NOW_MS)),
+            destination(),
+            None,
+        );
         let version = Arc::new(VersionLog::new("f".to_owned()));
         let log = SandboxLog::new(version, sink, LoggingConfig::default(), None);
         log.write_start("r", "1", "");

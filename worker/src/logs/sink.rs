@@ -163,7 +163,7 @@ pub(crate) struct LogSink {
     /// The store. `None` if no logs are stored.
     store: Option<LogStore>,
     clock: SharedClock,
-    pub(super) place: LogDestination,
+    pub(super) destination: LogDestination,
     pending: Mutex<PendingEvents>,
     /// The lock that is held while pending events go to the store, so that they arrive in order.
     order: Mutex<()>,
@@ -177,7 +177,7 @@ impl LogSink {
     pub(crate) fn new(
         store: Option<LogStore>,
         clock: SharedClock,
-        place: LogDestination,
+        destination: LogDestination,
         level: Option<ApplicationLevel>,
     ) -> Self {
         let pending = PendingEvents {
@@ -187,7 +187,7 @@ impl LogSink {
         Self {
             store,
             clock,
-            place,
+            destination,
             pending: Mutex::new(pending),
             order: Mutex::default(),
             measured: None,
@@ -336,7 +336,7 @@ impl LogSink {
                 account,
                 group,
                 stream,
-            } = &self.place;
+            } = &self.destination;
             if let Some(measured) = &self.measured {
                 let lines = events.iter().map(|event| event.message);
                 lines.for_each(|line| measured.record_log_line(account, line));

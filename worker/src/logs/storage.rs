@@ -87,11 +87,11 @@ impl Logs {
         instance: &str,
     ) -> SandboxLog {
         let logging = LoggingConfig::from_config(config);
-        let place = destination(key, &logging, UnixMs(self.clock.unix_ms()), instance);
+        let destination = destination(key, &logging, UnixMs(self.clock.unix_ms()), instance);
         let mut sink = LogSink::new(
             self.store.clone(),
             Arc::clone(&self.clock),
-            place,
+            destination,
             logging.application_level,
         );
         sink.measured = self.measured.version_counters(key);
@@ -137,13 +137,13 @@ fn destination(
     let configured = GroupName::configured_or_default(&key.function, logging.group.as_deref());
     // Harmless: The output is kept in the default group, where gateways also expect it.
     let group = configured.unwrap_or_else(|_| GroupName::for_function(&key.function));
-    let facts = SandboxStreamInfo {
+    let info = SandboxStreamInfo {
         born,
         function: &key.function,
         version: &key.version,
         instance,
     };
-    let stream = facts.stream_in(&group);
+    let stream = info.stream_in(&group);
     LogDestination {
         account: key.account.clone(),
         group,
@@ -164,8 +164,11 @@ mod tests {
                 group: group.map(str::to_owned),
                 ..LoggingConfig::default()
             };
-            let place = destination(&key, &logging, UnixMs(1_709_251_199_999), "ab");
-            (place.group.to_string(), place.stream.to_string())
+            let destination = destination(&key, &logging, UnixMs(1_709_251_199_999), "ab");
+            (
+                destination.group.to_string(),
+                destination.stream.to_string(),
+            )
         };
         let own = (
             "/aws/lambda/f".to_owned(),

@@ -342,22 +342,23 @@ fn write_synced(
     for (path, bytes) in files {
         let inner = path.strip_prefix(target).ok();
         // Harmless: Without the byte code of a module, Python compiles it on import.
-        if let Some(place) = inner.and_then(|inner| prepare_byte_code_path(tree, inner).ok()) {
+        if let Some(destination) = inner.and_then(|inner| prepare_byte_code_path(tree, inner).ok())
+        {
             let file = making.join(ready.len().to_string());
             fs::write(&file, bytes)?;
             fs::set_permissions(&file, fs::Permissions::from_mode(0o644))?;
-            ready.push((file, place, bytes.len() as u64));
+            ready.push((file, destination, bytes.len() as u64));
         }
     }
     // The files are synced before any is renamed into place, because Python fails on byte code that
     // a power loss has truncated.
     sync_tree(making)?;
     let mut written = WriteStats::default();
-    for (file, place, bytes) in ready {
-        let before = fs::symlink_metadata(&place).map_or(0, |meta| meta.len());
+    for (file, destination, bytes) in ready {
+        let before = fs::symlink_metadata(&destination).map_or(0, |meta| meta.len());
         // Each file appears in full or not at all, because a sandbox may be reading there, or the
         // tree may be merged with others.
-        if fs::rename(file, place).is_ok() {
+        if fs::rename(file, destination).is_ok() {
             written.bytes += bytes.saturating_sub(before);
             written.files += 1;
         }
@@ -391,28 +392,28 @@ fn prepare_byte_code_path(tree: &Path, inner: &Path) -> io::Result<PathBuf> {
         .filter(|dir| dir.ends_with(CACHE_DIR))
         .ok_or_else(invalid)?;
     let dir = cache.parent().ok_or_else(invalid)?;
-    let mut place = tree.to_owned();
+    let mut destination = tree.to_owned();
     for part in dir.components() {
-        place.push(part);
-        if !fs::symlink_metadata(&place)?.is_dir() {
+        destination.push(part);
+        if !fs::symlink_metadata(&destination)?.is_dir() {
             return Err(invalid());
         }
     }
-    let source = place.join(module).with_extension(SOURCE_EXTENSION);
+    let source = destination.join(module).with_extension(SOURCE_EXTENSION);
     if !fs::symlink_metadata(source)?.is_file() {
         return Err(invalid());
     }
-    place.push(CACHE_DIR);
-    match fs::create_dir(&place) {
-        Ok(()) => fs::set_permissions(&place, fs::Permissions::from_mode(0o755))?,
+    destination.push(CACHE_DIR);
+    match fs::create_dir(&destination) {
+        Ok(()) => fs::set_permissions(&destination, fs::Permissions::from_mode(0o755))?,
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            if !fs::symlink_metadata(&place)?.is_dir() {
+            if !fs::symlink_metadata(&destination)?.is_dir() {
                 return Err(invalid());
             }
         }
         Err(error) => return Err(error),
     }
-    Ok(place.join(name))
+    Ok(destination.join(name))
 }
 
 #[cfg(test)]

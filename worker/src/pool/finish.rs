@@ -268,9 +268,9 @@ impl Sandbox {
 
     fn push_lines(&self, over: EndLinesInput<'_>, now: u64) {
         let read_peak = {
-            let life = self.life();
-            let is_old = now.saturating_sub(life.peak.read_us) > PEAK_EVERY_US;
-            let is_unknown = life.peak.read_us == 0 || !self.pool.memory.is_measured();
+            let inner = self.inner();
+            let is_old = now.saturating_sub(inner.peak.read_us) > PEAK_EVERY_US;
+            let is_unknown = inner.peak.read_us == 0 || !self.pool.memory.is_measured();
             let memory = &self.pool.shared.memory;
             over.is_wanted || is_unknown || (is_old && memory.may_read_peak(now, over.duration_us))
         };
@@ -282,13 +282,13 @@ impl Sandbox {
                     .and_then(|c| c.memory_peak_bytes())
             })
             .flatten();
-        let mut life = self.life();
+        let mut inner = self.inner();
         if read_peak {
-            life.peak.read_us = now;
+            inner.peak.read_us = now;
         }
         if let Some(bytes) = peak {
-            life.peak.mib = life.peak.mib.max(mib(bytes));
-            let (peak_mib, now) = (life.peak.mib.into(), MonotonicMs(now / 1_000));
+            inner.peak.mib = inner.peak.mib.max(mib(bytes));
+            let (peak_mib, now) = (inner.peak.mib.into(), MonotonicMs(now / 1_000));
             self.pool
                 .memory
                 .update_profile(|profile| profile.on_run(peak_mib, now));
@@ -297,12 +297,12 @@ impl Sandbox {
             request_id: over.request_id,
             duration_us: over.duration_us,
             memory_mib: self.pool.memory_mib(),
-            max_memory_used_mib: life.peak.mib.min(self.pool.memory_mib()),
-            init_us: life.times.init_us.take(),
-            restore_us: life.times.restore_us.take(),
+            max_memory_used_mib: inner.peak.mib.min(self.pool.memory_mib()),
+            init_us: inner.times.init_us.take(),
+            restore_us: inner.times.restore_us.take(),
             status: over.status.clone(),
         };
-        drop(life);
+        drop(inner);
         let billed_ms = billed_ms(report.billed_us());
         self.log.record_billing(billed_ms, self.is_provisioned);
         self.write_end_lines(&over, &report);

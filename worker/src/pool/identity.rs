@@ -124,12 +124,12 @@ impl Program {
         if self.env.iter().all(|(name, _)| name != "AWS_ACCESS_KEY_ID") {
             return;
         }
-        if let Err(place) = self
+        if let Err(index) = self
             .env
             .binary_search_by(|(name, _)| name.as_str().cmp(VARIABLE))
         {
             self.env
-                .insert(place, (VARIABLE.to_owned(), TOKEN.to_owned()));
+                .insert(index, (VARIABLE.to_owned(), TOKEN.to_owned()));
         }
     }
 }

@@ -404,7 +404,7 @@ async fn specify(
         ));
     }
     let endpoints = engine.sources.endpoint.sdk_endpoints();
-    let facts = EnvironmentInputs {
+    let inputs = EnvironmentInputs {
         key,
         version,
         region: &engine.settings.region,
@@ -416,7 +416,7 @@ async fn specify(
         endpoints: &endpoints,
     };
     let mut program = package
-        .program(&engine.sources, config, &facts)
+        .program(&engine.sources, config, &inputs)
         .await
         .map_err(|error| match error {
             ProgramError::Fault(fault) => LaunchError::Fault(fault),

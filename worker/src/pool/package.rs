@@ -128,16 +128,16 @@ impl Package {
         }
     }
 
-    /// Returns the program to start. `facts` are the inputs for its environment.
+    /// Returns the program to start. `inputs` are the inputs for its environment.
     pub(super) async fn program(
         &self,
         sources: &SandboxSources,
         config: &FunctionConfig,
-        facts: &EnvironmentInputs<'_>,
+        inputs: &EnvironmentInputs<'_>,
     ) -> Result<Program, ProgramError> {
         match self {
             Self::Archive { code, layers } => {
-                archive(code, layers.as_deref(), sources, config, facts).await
+                archive(code, layers.as_deref(), sources, config, inputs).await
             }
             Self::Image(image) => {
                 let (dir, overrides) = (image.clone(), ImageOverrides::from_config(config));
@@ -151,7 +151,7 @@ impl Package {
                     read.map_err(|error| ProgramError::Platform(error.user_message()))?;
                 let java_home = env.iter().find_map(|one| one.strip_prefix("JAVA_HOME="));
                 let java_home = java_home.map(str::to_owned);
-                let env = environment(facts, SandboxOrigin::Image(&env));
+                let env = environment(inputs, SandboxOrigin::Image(&env));
                 let trust = sources.endpoint.trust_stores(TrustRequest {
                     root: image.root(),
                     dir: image.trust_dir(),
@@ -170,7 +170,7 @@ async fn archive(
     layers: Option<&CodeDir>,
     sources: &SandboxSources,
     config: &FunctionConfig,
-    facts: &EnvironmentInputs<'_>,
+    inputs: &EnvironmentInputs<'_>,
 ) -> Result<Program, ProgramError> {
     let runtime = config.effective_runtime().unwrap_or_default();
     let pack = sources
@@ -180,7 +180,7 @@ async fn archive(
     let handler = config.handler.as_deref().unwrap_or_default();
     let code_target = &pack.manifest.code_target;
     let mut mounts = package_mounts(code, layers, code_target);
-    if let Some(dir) = sources.development.code_dir(facts.key) {
+    if let Some(dir) = sources.development.code_dir(inputs.key) {
         mounts[0].source = dir;
     }
     let argv = if config.runtime.as_deref() == Some("go1.x") {
@@ -197,7 +197,7 @@ async fn archive(
         // because another worker may be able to run it.
         EntryError::Foreign(text) => ProgramError::Platform(text),
     })?;
-    let env = environment(facts, SandboxOrigin::Pack(&pack.manifest));
+    let env = environment(inputs, SandboxOrigin::Pack(&pack.manifest));
     // The wrapper is not added for packs built from AWS's base images, because those run the
     // wrapper themselves.
     let wrapper = wrapper(runtime, &env).filter(|_| pack.manifest.image.is_none());

@@ -81,7 +81,7 @@ pub(crate) struct Sandbox {
     /// Wakes the sandbox's task when its deadline has moved earlier, or when its launch has ended.
     pub(crate) wake: Notify,
     this: WeakSandbox,
-    life: Mutex<SandboxInner>,
+    inner: Mutex<SandboxInner>,
 }
 
 /// The resources that a sandbox gets when it is launched.
@@ -164,8 +164,8 @@ impl Sandbox {
         pending: Option<Invocation>,
         is_provisioned: bool,
     ) -> Arc<Self> {
-        let mut life = SandboxInner::new(memory, pending);
-        life.times.reports.created_us = log.clock().monotonic_us();
+        let mut inner = SandboxInner::new(memory, pending);
+        inner.times.reports.created_us = log.clock().monotonic_us();
         metrics.sandboxes.inc();
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
@@ -177,12 +177,12 @@ impl Sandbox {
             log,
             metrics,
             wake: Notify::new(),
-            life: Mutex::new(life),
+            inner: Mutex::new(inner),
         })
     }
 
-    pub(super) fn life(&self) -> MutexGuard<'_, SandboxInner> {
-        self.life.lock()
+    pub(super) fn inner(&self) -> MutexGuard<'_, SandboxInner> {
+        self.inner.lock()
     }
 
     /// Returns a time limit, which is practically infinite under a debugger.
@@ -196,7 +196,7 @@ impl Sandbox {
 
     /// Sets the span of the init phase that is about to begin.
     pub(super) fn on_init_span(&self, span: Span) {
-        self.life().times.init_span = Some(span);
+        self.inner().times.init_span = Some(span);
     }
 
     /// Records that the runtime was started. Returns false when the sandbox was stopped in the
@@ -208,17 +208,17 @@ impl Sandbox {
         freeze_after_us: u64,
     ) -> bool {
         let now = self.clock.monotonic_us();
-        let mut life = self.life();
+        let mut inner = self.inner();
         // Harmless: The sandbox was stopped in the meantime, which the result says.
-        let Ok(step) = life.state.on(Event::Spawned) else {
+        let Ok(step) = inner.state.on(Event::Spawned) else {
             return false;
         };
-        life.state = step.next;
-        life.start_slot = slot;
-        life.times.started_us = now;
-        life.times.deadline_us = Some(now + init_timeout_us);
-        life.freeze = FreezeTimer::new(freeze_after_us);
-        self.log_init_start(&life);
+        inner.state = step.next;
+        inner.start_slot = slot;
+        inner.times.started_us = now;
+        inner.times.deadline_us = Some(now + init_timeout_us);
+        inner.freeze = FreezeTimer::new(freeze_after_us);
+        self.log_init_start(&inner);
         step.outcome == Step::Nothing
     }
 
@@ -226,99 +226,99 @@ impl Sandbox {
     pub(crate) fn on_next(&self) -> Result<oneshot::Receiver<RuntimeEvent>, RuntimeApiRejection> {
         let now = self.clock.monotonic_us();
         let mut todo = DeferredActions::default();
-        let mut life = self.life();
+        let mut inner = self.inner();
         let (waiting, receiver) = oneshot::channel();
-        if let Some(delivery) = self.redeliver_event(&life, now) {
+        if let Some(delivery) = self.redeliver_event(&inner, now) {
             // Harmless: This cannot fail, because the receiver exists here.
             let _ = waiting.send(delivery);
             return Ok(receiver);
         }
-        let step = life
+        let step = inner
             .state
             .on(Event::NextCalled)
             .map_err(|_| RuntimeApiRejection::InvalidState)?;
-        life.requests.waiting = Some(waiting);
+        inner.requests.waiting = Some(waiting);
         if step.outcome != Step::Ready {
-            life.state = step.next;
-        } else if life.snap_start.is_template() {
-            self.on_template_ready(&mut life, ResumePoint::InvocationNext);
-        } else if life.ext.is_none() || self.on_runtime_ready(&mut life, now) {
-            self.on_ready(&mut life, now, &mut todo);
+            inner.state = step.next;
+        } else if inner.snap_start.is_template() {
+            self.on_template_ready(&mut inner, ResumePoint::InvocationNext);
+        } else if inner.ext.is_none() || self.on_runtime_ready(&mut inner, now) {
+            self.on_ready(&mut inner, now, &mut todo);
         }
-        drop(life);
+        drop(inner);
         self.perform(todo);
         Ok(receiver)
     }
 
     /// Changes the state to Idle: the runtime and all extensions wait for an event.
-    fn on_ready(&self, life: &mut SandboxInner, now: u64, todo: &mut DeferredActions) {
-        let before = life.state;
+    fn on_ready(&self, inner: &mut SandboxInner, now: u64, todo: &mut DeferredActions) {
+        let before = inner.state;
         // An init phase that ran within an invocation is a part of that invocation.
-        let is_within = before == State::Starting && life.requests.pending.is_some();
+        let is_within = before == State::Starting && inner.requests.pending.is_some();
         let taken_us = if is_within {
-            life.times.started_us
+            inner.times.started_us
         } else {
             now
         };
-        life.state = step(before, Event::NextCalled);
-        life.times.deadline_us = None;
+        inner.state = step(before, Event::NextCalled);
+        inner.times.deadline_us = None;
         if before == State::Starting {
-            let init_us = now.saturating_sub(life.times.started_us);
+            let init_us = now.saturating_sub(inner.times.started_us);
             // "Init Duration" is reported only by an invocation that waited for a separate init
             // phase. That is not the case for provisioned concurrency, or if the phase ran within
             // an invocation.
-            life.times.init_us = (!self.is_provisioned && !is_within).then_some(init_us);
-            self.start_reports(life, now);
-            life.start_slot = None;
-            life.times.init_span = None;
+            inner.times.init_us = (!self.is_provisioned && !is_within).then_some(init_us);
+            self.start_reports(inner, now);
+            inner.start_slot = None;
+            inner.times.init_span = None;
             self.metrics.times.init.observe(seconds(init_us));
             todo.cold_start_us = Some(init_us);
             self.launched.initialized.notify_one();
-            life.times.boost_until_us = Some(now + BOOST_US);
+            inner.times.boost_until_us = Some(now + BOOST_US);
             self.wake.notify_one();
             todo.pool.idle = true;
-            let phase = self.init_phase(life);
-            self.report_init_done(life, init_us, phase, &EndStatus::Success);
-            life.snap_start = SnapStartPhase::None;
-        } else if let Some(ext) = &mut life.ext {
+            let phase = self.init_phase(inner);
+            self.report_init_done(inner, init_us, phase, &EndStatus::Success);
+            inner.snap_start = SnapStartPhase::None;
+        } else if let Some(ext) = &mut inner.ext {
             todo.over = ext.post.take().map(|post| (post, None));
             todo.pool.idle = true;
         } else {
-            life.finishing.on_next(now);
-            todo.permit = life.requests.at_work.take();
+            inner.finishing.on_next(now);
+            todo.permit = inner.requests.at_work.take();
             todo.pool.idle = todo.permit.is_some();
         }
-        if let Some(invocation) = life.take_first() {
+        if let Some(invocation) = inner.take_first() {
             todo.pool.idle = false;
-            self.deliver(life, invocation, taken_us, now, todo);
+            self.deliver(inner, invocation, taken_us, now, todo);
         }
-        if life.state == State::Idle {
-            self.freeze_soon(life, now);
+        if inner.state == State::Idle {
+            self.freeze_soon(inner, now);
         }
     }
 
     /// Assigns the sandbox to an invocation. Returns the invocation if the sandbox has exited.
     pub(crate) fn bind(&self, invocation: Invocation) -> Result<(), Box<Invocation>> {
         let mut todo = DeferredActions::default();
-        let mut life = self.life();
-        match life.state {
+        let mut inner = self.inner();
+        match inner.state {
             State::Idle => {
                 let now = self.clock.monotonic_us();
-                self.deliver(&mut life, invocation, now, now, &mut todo);
+                self.deliver(&mut inner, invocation, now, now, &mut todo);
             }
             // The runtime is about to call `GET /next` again.
-            State::Finishing if life.requests.pending.is_none() => {
-                life.requests.pending = Some(invocation);
-                if life.finishing.on_waited_for() {
+            State::Finishing if inner.requests.pending.is_none() => {
+                inner.requests.pending = Some(invocation);
+                if inner.finishing.on_waited_for() {
                     self.wake.notify_one();
                 }
             }
-            State::Launching | State::Starting if life.requests.early.is_none() => {
-                life.requests.early = Some(invocation);
+            State::Launching | State::Starting if inner.requests.early.is_none() => {
+                inner.requests.early = Some(invocation);
             }
             _ => return Err(Box::new(invocation)),
         }
-        drop(life);
+        drop(inner);
         self.perform(todo);
         Ok(())
     }
@@ -328,7 +328,7 @@ impl Sandbox {
     /// not start any more, the sandbox stays idle.
     fn deliver(
         &self,
-        life: &mut SandboxInner,
+        inner: &mut SandboxInner,
         invocation: Invocation,
         taken_us: u64,
         now: u64,
@@ -339,12 +339,12 @@ impl Sandbox {
             todo.refused = Some((invocation, Reason::Fenced));
             return;
         }
-        if let Some(charge) = &mut life.memory
+        if let Some(charge) = &mut inner.memory
             && charge.on_invocation(invocation.class).is_err()
         {
             // The sandbox makes room for others. The gateway tries another one, or throttles.
             charge.on_stopped();
-            life.state = step(life.state, Event::Kill);
+            inner.state = step(inner.state, Event::Kill);
             todo.kill = Some(EndReason::Spindown);
             todo.pool.remove = true;
             todo.lost = Some(invocation);
@@ -352,21 +352,21 @@ impl Sandbox {
         }
         let deadline = taken_us + self.unless_debugged(self.pool.timeout_us());
         let left_ms = deadline.saturating_sub(now) / 1_000;
-        let is_thawed = self.thaw(life);
+        let is_thawed = self.thaw(inner);
         let delivery = invocation.delivery(self.clock.unix_ms() + left_ms);
         // Start a new log tail, except for a sandbox's first invocation, whose tail must include
         // the output of the init phase.
-        if life.times.init_us.is_none() && taken_us == now {
+        if inner.times.init_us.is_none() && taken_us == now {
             self.log.begin_tail(invocation.log_tail);
         }
         let version = invocation.version.version.to_string();
         self.log
             .write_start(&invocation.request_id, &version, &invocation.trace_id);
-        if life.ext.is_some() {
-            self.send_invoke(life, &delivery, &version);
+        if inner.ext.is_some() {
+            self.send_invoke(inner, &delivery, &version);
         }
-        life.state = step(life.state, Event::Bind);
-        let sent = life
+        inner.state = step(inner.state, Event::Bind);
+        let sent = inner
             .requests
             .waiting
             .take()
@@ -374,17 +374,17 @@ impl Sandbox {
         if !sent {
             // The event could not be delivered: the connection of the waiting `GET /next` was
             // closed, and the runtime's thread has exited with it.
-            life.state = step(life.state, Event::Kill);
+            inner.state = step(inner.state, Event::Kill);
             todo.kill = Some(EndReason::Failure);
             todo.lost = Some(invocation);
             return;
         }
-        life.state = step(life.state, Event::Taken);
-        life.times.deadline_us = Some(deadline);
-        if life.times.armed_us.is_none_or(|armed| armed > deadline) {
+        inner.state = step(inner.state, Event::Taken);
+        inner.times.deadline_us = Some(deadline);
+        if inner.times.armed_us.is_none_or(|armed| armed > deadline) {
             self.wake.notify_one();
         }
-        life.requests.current = Some(CurrentInvocation {
+        inner.requests.current = Some(CurrentInvocation {
             invocation,
             taken_us,
         });
@@ -398,7 +398,7 @@ impl Sandbox {
     ) -> Result<(), RuntimeApiRejection> {
         let now = self.clock.monotonic_us();
         let mut todo = DeferredActions::default();
-        let mut life = self.life();
+        let mut inner = self.inner();
         let event = match posted {
             PostedResult::Response(_) | PostedResult::Streamed(_) | PostedResult::TooLarge(_) => {
                 Event::Response
@@ -407,40 +407,41 @@ impl Sandbox {
         };
         let is_current =
             |current: &mut CurrentInvocation| current.invocation.request_id == request_id;
-        let Some(mut current) = life.requests.current.take_if(is_current) else {
-            return Err(life.unexpected_response_rejection(request_id));
+        let Some(mut current) = inner.requests.current.take_if(is_current) else {
+            return Err(inner.unexpected_response_rejection(request_id));
         };
-        let Ok(transition) = life.state.on(event) else {
-            life.requests.current = Some(current);
+        let Ok(transition) = inner.state.on(event) else {
+            inner.requests.current = Some(current);
             return Err(RuntimeApiRejection::InvalidState);
         };
-        life.state = transition.next;
-        life.requests
+        inner.state = transition.next;
+        inner
+            .requests
             .responded
             .clone_from(&current.invocation.request_id);
-        todo.quota = life.times.boost_until_us.take().is_some();
-        let deadline = life
+        todo.quota = inner.times.boost_until_us.take().is_some();
+        let deadline = inner
             .times
             .deadline_us
             .unwrap_or(now)
             .max(now + FINISH_GRACE_US);
-        life.times.deadline_us = Some(deadline);
-        if life.times.armed_us.is_none_or(|armed| armed > deadline) {
+        inner.times.deadline_us = Some(deadline);
+        if inner.times.armed_us.is_none_or(|armed| armed > deadline) {
             self.wake.notify_one();
         }
-        if life.ext.is_some() {
-            Self::on_responded(&mut life, current, posted, now, &mut todo);
+        if inner.ext.is_some() {
+            Self::on_responded(&mut inner, current, posted, now, &mut todo);
         } else {
-            let is_slow = life.finishing.on_responded(now);
-            life.requests.at_work = match permit_release(None, life.is_streaming() || is_slow) {
+            let is_slow = inner.finishing.on_responded(now);
+            inner.requests.at_work = match permit_release(None, inner.is_streaming() || is_slow) {
                 PermitRelease::WithResponse => None,
                 PermitRelease::WhenReady => current.invocation.permit.take(),
             };
-            todo.pool.idle = life.requests.at_work.is_none();
+            todo.pool.idle = inner.requests.at_work.is_none();
             self.log.begin_end_lines();
             todo.ended = Some((current, CompletionCause::Posted(posted)));
         }
-        drop(life);
+        drop(inner);
         self.perform(todo);
         Ok(())
     }

@@ -389,17 +389,17 @@ impl VersionPool {
         let idle = inner.warm.evictable().count();
         let mut candidates = Vec::new();
         // The oldest come first. Those after the first few exceed the wanted count.
-        for (place, (idle_since, id)) in inner.warm.evictable().enumerate() {
+        for (index, (idle_since, id)) in inner.warm.evictable().enumerate() {
             let memory_mib = inner.sandboxes.get(&id).map_or(0, |s| s.charged_mib());
             let age = now.since(idle_since);
             if memory_mib == 0 || age < idle_ms {
                 continue;
             }
-            let is_beyond = idle - place > wanted;
+            let is_beyond = idle - index > wanted;
             let worth = inner.history.worth(reuse, is_beyond, age, memory_mib);
             let tier = if !is_current {
                 EvictionTier::ReplacedCode
-            } else if (idle - place) as u64 <= reserved {
+            } else if (idle - index) as u64 <= reserved {
                 EvictionTier::Reservation
             } else {
                 EvictionTier::Ordinary

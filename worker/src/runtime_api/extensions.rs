@@ -132,7 +132,7 @@ async fn register(
 
 fn registered(head: &Parts, sandbox: &Sandbox, identifier: &str) -> HttpResponse {
     let (key, config) = (&sandbox.pool.key, &sandbox.pool.version.config);
-    let mut facts = serde_json::json!({
+    let mut registration = serde_json::json!({
         "functionName": key.function.as_str(),
         "functionVersion": key.version.to_string(),
         "handler": config.handler.as_deref().unwrap_or_default(),
@@ -143,9 +143,9 @@ fn registered(head: &Parts, sandbox: &Sandbox, identifier: &str) -> HttpResponse
         .split(',')
         .any(|feature| feature.trim() == "accountId")
     {
-        facts["accountId"] = key.account.to_string().into();
+        registration["accountId"] = key.account.to_string().into();
     }
-    let mut response = json(StatusCode::OK, facts.to_string().into());
+    let mut response = json(StatusCode::OK, registration.to_string().into());
     put(&mut response, IDENTIFIER, identifier);
     response
 }

@@ -29,11 +29,11 @@ pub(crate) async fn serve(
     sandbox: WeakSandbox,
     random: SharedRandom,
 ) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
-        let place = Arc::clone(&places)
+        let permit = Arc::clone(&permits)
             .acquire_owned()
             .await
             .expect("the semaphore is never closed");
@@ -41,7 +41,7 @@ pub(crate) async fn serve(
             Ok(stream) => {
                 let (sandbox, random) = (sandbox.clone(), Arc::clone(&random));
                 connections.spawn(async move {
-                    let _place = place;
+                    let _permit = permit;
                     serve::connection(stream, sandbox, random).await;
                 });
             }
@@ -222,7 +222,9 @@ mod tests {
             });
             let posted = seen.to_string().into_bytes();
             runtime.send("POST", "invocation/r1/response", posted).await;
-            runtime.next().await;
+            // Until the extension asks for its next event, the worker's shutdown waits for it.
+            let done = extension.call("GET", NEXT, "lambda-extension-identifier", &id, Vec::new());
+            tokio::join!(runtime.next(), done);
             ExitStatus::Exited(0)
         };
         let payload = run_function(script, b"{}").await;

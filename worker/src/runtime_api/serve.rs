@@ -247,17 +247,17 @@ async fn hold_body(
     sandbox: &WeakSandbox,
     id: &str,
 ) -> Option<Result<BodyPermit, RuntimeApiRejection>> {
-    let place = match sandbox.upgrade()?.begin_body(id) {
-        Ok(place) => place,
+    let semaphore = match sandbox.upgrade()?.begin_body(id) {
+        Ok(semaphore) => semaphore,
         Err(rejection) => return Some(Err(rejection)),
     };
     // Harmless: If the permit is in use, the code below waits for it.
-    if let Ok(hold) = Arc::clone(&place).try_acquire_owned() {
+    if let Ok(hold) = Arc::clone(&semaphore).try_acquire_owned() {
         return Some(Ok(hold));
     }
     // The future is boxed, because few responses wait and its size would otherwise be added to the
     // future of every response.
-    let waited = Box::pin(tokio::time::timeout(BODY_WAIT, place.acquire_owned())).await;
+    let waited = Box::pin(tokio::time::timeout(BODY_WAIT, semaphore.acquire_owned())).await;
     let Ok(Ok(hold)) = waited else {
         return Some(Err(RuntimeApiRejection::InvalidState));
     };

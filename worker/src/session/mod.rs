@@ -100,7 +100,7 @@ impl SessionEnd {
 pub(crate) async fn run(
     engine: Arc<Engine>,
     controllers: Controllers,
-    facts: WorkerInfo,
+    info: WorkerInfo,
     health: Health,
     token: CancellationToken,
 ) {
@@ -108,7 +108,7 @@ pub(crate) async fn run(
     let mut search = LeaderSearch {
         engine,
         controllers,
-        facts,
+        info,
         health,
     };
     search.report_health(false);
@@ -161,7 +161,7 @@ fn log_no_session(controller: &str, cause: &impl std::fmt::Display) {
 struct LeaderSearch {
     engine: Arc<Engine>,
     controllers: Controllers,
-    facts: WorkerInfo,
+    info: WorkerInfo,
     health: Health,
 }
 
@@ -181,14 +181,14 @@ impl LeaderSearch {
         if has_successor {
             let reason =
                 "another process has this worker's node_id and took its place; stop one of them";
-            error!(node = self.facts.node_id, "{reason}");
+            error!(node = self.info.node_id, "{reason}");
             // The worker only becomes unready, and does not report a failure. A failed worker is
             // restarted and would supersede the other process, which would then do the same,
             // forever.
             self.health.set_ready("session", false, reason);
         } else {
             let reason = "the cluster has given this worker up; it has to be restarted";
-            error!(node = self.facts.node_id, "{reason}");
+            error!(node = self.info.node_id, "{reason}");
             self.health.fail("session", reason);
         }
         // The worker stays fenced: it accepts no invocation any more.
@@ -204,12 +204,12 @@ impl LeaderSearch {
     fn register(&self, runtimes: Vec<String>) -> pb::WorkerReport {
         let renewal = self.engine.gates.renewal();
         report(Report::Register(pb::RegisterWorker {
-            node_id: self.facts.node_id,
+            node_id: self.info.node_id,
             incarnation: self.engine.settings.incarnation,
-            addr: self.facts.addr.clone(),
-            memory_mib: self.facts.memory_mib,
+            addr: self.info.addr.clone(),
+            memory_mib: self.info.memory_mib,
             runtimes,
-            labels: self.facts.labels.clone().into_iter().collect(),
+            labels: self.info.labels.clone().into_iter().collect(),
             pools: renewal.pools.iter().map(|(k, r)| pool_use(k, r)).collect(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
         }))
@@ -392,9 +392,9 @@ impl LeaderSearch {
     fn on_registered(&self, response: &pb::RegisterReply) {
         self.engine.set_restore_id(response.restore_id.clone());
         self.report_health(true);
-        if response.lease_ms != 0 && response.lease_ms != self.facts.lease_ms {
+        if response.lease_ms != 0 && response.lease_ms != self.info.lease_ms {
             warn!(
-                own_ms = self.facts.lease_ms,
+                own_ms = self.info.lease_ms,
                 leader_ms = response.lease_ms,
                 "the lease differs from the leader's: set the same value on all nodes"
             );
@@ -505,7 +505,7 @@ mod tests {
         LeaderSearch {
             engine: Arc::clone(&worker.engine),
             controllers: Controllers::new(Vec::new(), node_env, options, identity),
-            facts: WorkerInfo {
+            info: WorkerInfo {
                 node_id: 7,
                 addr: String::new(),
                 memory_mib: 1_000,

@@ -28,7 +28,7 @@ const AT_A_TIME: usize = 4;
 /// The maximum time for which a container image occupies a preparation slot. Most images have
 /// arrived by then. The pull of a slower image continues without a slot, so that it does not delay
 /// others.
-const IMAGE_PLACE_LIMIT: Duration = Duration::from_secs(60);
+const IMAGE_SLOT_LIMIT: Duration = Duration::from_secs(60);
 
 /// The maximum number of queued preparation requests. Further requests are dropped, and the leader
 /// repeats them.
@@ -46,8 +46,8 @@ pub(super) struct PrepareTasks {
     engine: Arc<Engine>,
     reports: mpsc::Sender<pb::WorkerReport>,
     running: Arc<Mutex<HashSet<VersionKey>>>,
-    places: Slots,
-    image_places: Slots,
+    slots: Slots,
+    image_slots: Slots,
 }
 
 impl PrepareTasks {
@@ -56,8 +56,8 @@ impl PrepareTasks {
             engine,
             reports,
             running: Arc::default(),
-            places: Slots::new(AT_A_TIME),
-            image_places: Slots::new(AT_A_TIME),
+            slots: Slots::new(AT_A_TIME),
+            image_slots: Slots::new(AT_A_TIME),
         }
     }
 
@@ -134,7 +134,7 @@ impl PrepareTasks {
         let ensured = match config.package_type {
             PackageType::Image => self.image(key, &runnable.version).await,
             PackageType::Zip => {
-                let _place = self.places.acquire(key.account.as_str()).await;
+                let _slot = self.slots.acquire(key.account.as_str()).await;
                 Package::ensure(&self.engine.sources.code, &key.account, &runnable.version).await
             }
         };
@@ -184,14 +184,14 @@ impl PrepareTasks {
         key: &VersionKey,
         version: &FunctionVersion,
     ) -> Result<Package, Arc<CodeError>> {
-        let place = self.image_places.acquire(key.account.as_str()).await;
+        let slot = self.image_slots.acquire(key.account.as_str()).await;
         let code = &self.engine.sources.code;
         let mut ensuring = std::pin::pin!(Package::ensure(code, &key.account, version));
         // Harmless: After this timeout, the pull continues without its slot.
-        if let Ok(ensured) = tokio::time::timeout(IMAGE_PLACE_LIMIT, &mut ensuring).await {
+        if let Ok(ensured) = tokio::time::timeout(IMAGE_SLOT_LIMIT, &mut ensuring).await {
             return ensured;
         }
-        drop(place);
+        drop(slot);
         let ensured = tokio::time::timeout(IMAGE_LIMIT, ensuring).await;
         // Harmless: The timeout is returned as an error.
         ensured.unwrap_or_else(|_| {

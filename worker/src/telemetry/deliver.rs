@@ -133,8 +133,8 @@ fn joined(batch: &[RenderedEvent], before: &[u8], between: &[u8], after: &[u8]) 
     let length: usize = batch.iter().map(|event| event.len() + between.len()).sum();
     let mut text = Vec::with_capacity(before.len() + length + after.len());
     text.extend_from_slice(before);
-    for (place, event) in batch.iter().enumerate() {
-        if place > 0 {
+    for (index, event) in batch.iter().enumerate() {
+        if index > 0 {
             text.extend_from_slice(between);
         }
         text.extend_from_slice(event);

@@ -165,10 +165,10 @@ impl TelemetryHub {
     }
 
     /// Emits the start of the init phase, which started `ago_ms` milliseconds ago.
-    pub(crate) fn init_started(&self, facts: &InitInfo, pool: &VersionPool, ago_ms: u64) {
+    pub(crate) fn init_started(&self, info: &InitInfo, pool: &VersionPool, ago_ms: u64) {
         let version = pool.key.version.to_string();
         let record = Record::InitStart {
-            facts: *facts,
+            info: *info,
             runtime: pool.runtime.as_ref(),
             function: pool.key.function.as_str(),
             version: &version,
@@ -176,15 +176,15 @@ impl TelemetryHub {
         self.emit_at(&record, self.clock.unix_ms().saturating_sub(ago_ms));
     }
 
-    pub(crate) fn init_runtime_done(&self, facts: &InitInfo, status: &EndStatus) {
-        let facts = *facts;
-        self.emit(&Record::InitRuntimeDone { facts, status });
+    pub(crate) fn init_runtime_done(&self, info: &InitInfo, status: &EndStatus) {
+        let info = *info;
+        self.emit(&Record::InitRuntimeDone { info, status });
     }
 
     /// Completes the init phase. No extension can subscribe after it.
     pub(crate) fn init_done(
         &self,
-        facts: &InitInfo,
+        info: &InitInfo,
         extensions: &[Extension],
         status: &EndStatus,
         duration_us: u64,
@@ -193,7 +193,7 @@ impl TelemetryHub {
             self.emit(&Record::Extension(extension));
         }
         self.emit(&Record::InitReport {
-            facts: *facts,
+            info: *info,
             status,
             duration_us,
         });
@@ -417,8 +417,8 @@ pub(crate) mod tests {
     #[test]
     fn one_who_subscribes_in_time_gets_what_was_before_it() {
         let hub = TelemetryHub::new(SystemClock::shared(), None);
-        let facts = init_info(InitializationType::OnDemand, InitPhase::Init);
-        hub.init_runtime_done(&facts, &EndStatus::Success);
+        let info = init_info(InitializationType::OnDemand, InitPhase::Init);
+        hub.init_runtime_done(&info, &EndStatus::Success);
         hub.emit_output(EventCategory::Function, b"to nobody\n");
         assert!(hub.subscribe("e", subscription(r#"["platform"]"#)));
         let kinds: Vec<_> = taken(&hub)
@@ -429,7 +429,7 @@ pub(crate) mod tests {
             kinds,
             ["platform.initRuntimeDone", "platform.telemetrySubscription"]
         );
-        hub.init_done(&facts, &[], &EndStatus::Success, 1);
+        hub.init_done(&info, &[], &EndStatus::Success, 1);
         assert!(!hub.subscribe("late", subscription(r#"["platform"]"#)));
     }
 
@@ -438,8 +438,8 @@ pub(crate) mod tests {
     #[test]
     fn a_subscriber_of_the_logs_api_gets_only_the_events_it_has() {
         let hub = TelemetryHub::new(SystemClock::shared(), None);
-        let facts = init_info(InitializationType::OnDemand, InitPhase::Init);
-        hub.init_runtime_done(&facts, &EndStatus::Success);
+        let info = init_info(InitializationType::OnDemand, InitPhase::Init);
+        hub.init_runtime_done(&info, &EndStatus::Success);
         hub.subscribe(
             "e",
             Subscription {
@@ -447,7 +447,7 @@ pub(crate) mod tests {
                 ..subscription(r#"["platform","function"]"#)
             },
         );
-        hub.init_done(&facts, &[], &EndStatus::Success, 1);
+        hub.init_done(&info, &[], &EndStatus::Success, 1);
         hub.started("r1", "1", "");
         hub.emit_output(EventCategory::Function, b"hello\n");
         let kinds: Vec<_> = taken(&hub)

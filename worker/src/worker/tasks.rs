@@ -129,7 +129,7 @@ impl Worker {
             self.streams.clone(),
         );
         self.shutdown.spawn("catalog", following);
-        let facts = session::WorkerInfo {
+        let info = session::WorkerInfo {
             node_id: options.node_id,
             addr: options
                 .advertise
@@ -142,7 +142,7 @@ impl Worker {
         let registering = session::run(
             Arc::clone(&self.engine),
             controllers,
-            facts,
+            info,
             health,
             self.session.clone(),
         );

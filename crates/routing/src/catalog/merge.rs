@@ -225,7 +225,7 @@ mod tests {
 
     fn is_stopped(catalog: &Catalog) -> bool {
         let latest = catalog.find(&key()).unwrap().find(None, 0).unwrap();
-        latest.terms.quota.is_stopped()
+        latest.settings.quota.is_stopped()
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub struct VersionEntry {
     /// invocations.
     pub key: VersionKey,
     /// The settings that the version's queue needs, such as its concurrency pools and memory size.
-    pub(crate) terms: VersionSettings,
+    pub(crate) settings: VersionSettings,
     /// Timeout of an invocation, seconds.
     pub timeout_s: u32,
     /// ARN of the function, without a qualifier.
@@ -80,7 +80,7 @@ pub struct VersionEntry {
 impl VersionEntry {
     /// Whether no invocation may run, because the reserved concurrency is zero.
     pub fn is_stopped(&self) -> bool {
-        self.terms.quota.is_stopped()
+        self.settings.quota.is_stopped()
     }
 
     fn new(
@@ -97,10 +97,10 @@ impl VersionEntry {
             Version::Latest => None,
         };
         Self {
-            terms: VersionSettings {
-                place: Some(Arc::new(function.placement(version))),
+            settings: VersionSettings {
+                placement: Some(Arc::new(function.placement(version))),
                 sandboxes_max: scaling.and_then(|scaling| scaling.max),
-                ..quotas.terms(function, key.version, version.config.memory_mib)
+                ..quotas.settings(function, key.version, version.config.memory_mib)
             },
             key,
             timeout_s: version.config.timeout_s,
@@ -118,7 +118,7 @@ impl VersionEntry {
 
     /// Returns AWS's reason for a throttle when the pools of the version are exhausted.
     pub fn throttle_reason(&self) -> &'static str {
-        self.terms.quota.concurrency_reason()
+        self.settings.quota.concurrency_reason()
     }
 
     /// Checks whether the version may be invoked.

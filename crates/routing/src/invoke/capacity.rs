@@ -53,7 +53,7 @@ struct CapacityQuery {
     /// The version, without the tenant.
     version: VersionKey,
     memory_mib: u32,
-    place: PoolScope,
+    scope: PoolScope,
 }
 
 #[derive(Debug)]
@@ -80,7 +80,7 @@ impl CapacityQueries {
         now: MonotonicMs,
         begin: impl FnOnce() -> SharedCapacityQuery,
     ) -> Result<SharedCapacityQuery, String> {
-        if let Some(rejection) = self.rejections.get(&question.place)
+        if let Some(rejection) = self.rejections.get(&question.scope)
             && now < rejection.until
         {
             return Err(rejection.reason.clone());
@@ -109,7 +109,7 @@ impl CapacityQueries {
             }
             let (reason, until) = (reason.clone(), now.plus(REJECTION_TTL_MS));
             self.rejections
-                .insert(question.place, CachedRejection { reason, until });
+                .insert(question.scope, CachedRejection { reason, until });
         }
     }
 }
@@ -145,11 +145,14 @@ impl CapacityClient {
         version: &VersionKey,
         need: PermitRequest,
     ) -> CapacityOutcome {
-        let provider = need.place.as_ref().map(|place| place.provider.clone());
+        let provider = need
+            .placement
+            .as_ref()
+            .map(|placement| placement.provider.clone());
         let question = CapacityQuery {
             version: version.without_tenant().into_owned(),
             memory_mib: need.memory_mib,
-            place: (PoolKey::clone(&need.pool), provider),
+            scope: (PoolKey::clone(&need.pool), provider),
         };
         let now = self.now();
         let joined = self
@@ -237,7 +240,7 @@ mod tests {
             tenant: None,
         };
         CapacityQuery {
-            place: (PoolKey::unreserved(&version.account), None),
+            scope: (PoolKey::unreserved(&version.account), None),
             version,
             memory_mib,
         }
@@ -318,8 +321,8 @@ mod tests {
         // There is no controller, so a further query to the leader would fail.
         for question in [first, question("g", 128)] {
             let need = PermitRequest {
-                pool: Arc::new(question.place.0.clone()),
-                place: None,
+                pool: Arc::new(question.scope.0.clone()),
+                placement: None,
                 wanted: 1,
                 memory_mib: question.memory_mib,
                 rejected_by: Vec::new(),

@@ -25,7 +25,7 @@ const SMALL_CLUSTER: usize = 16;
 #[derive(Debug)]
 pub(super) struct CandidateQuery {
     pub(super) ranking: WorkerRanking,
-    pub(super) terms: VersionSettings,
+    pub(super) settings: VersionSettings,
     pub(super) waiting: usize,
     /// The workers that recently rejected a start.
     pub(super) rejected: BTreeSet<NodeId>,
@@ -93,24 +93,24 @@ impl PermitHolders {
         if all.len() <= SMALL_CLUSTER {
             return all.to_vec();
         }
-        let (ranking, terms) = (query.ranking, &query.terms);
+        let (ranking, settings) = (query.ranking, &query.settings);
         let count = query.waiting.clamp(EXAMINED_MIN, EXAMINED_MAX);
         let all = || all.iter().map(|worker| (worker.id, worker));
         let is_open = |w: &Worker| w.tables.accepts_work() && !query.rejected.contains(&w.id);
         let mut nearby = ranking.first(count, all(), |w| w.tables.accepts_work());
         for fit in [MemoryFit::Free, MemoryFit::AfterEviction] {
             let fits = |w: &&Arc<Worker>| {
-                is_open(w) && w.tables.start_capacity().fit(terms.memory_mib) <= fit
+                is_open(w) && w.tables.start_capacity().fit(settings.memory_mib) <= fit
             };
             if nearby.iter().copied().filter(fits).count() < count {
                 nearby.extend(ranking.first(count, all(), fits));
             }
         }
         let known = self.pools();
-        for holders in terms.pools.iter().filter_map(|pool| known.get(pool)) {
+        for holders in settings.pools.iter().filter_map(|pool| known.get(pool)) {
             let holders = holders.iter().map(|(id, worker)| (*id, worker));
             nearby.extend(ranking.first(count, holders, |w| {
-                is_open(w) && terms.allow(w) && w.tables.permits_free(&terms.pools) > 0
+                is_open(w) && settings.allow(w) && w.tables.permits_free(&settings.pools) > 0
             }));
         }
         nearby.into_iter().cloned().collect()
@@ -142,7 +142,7 @@ mod tests {
         let (holders, function) = (PermitHolders::default(), function("f", 1));
         let mut query = CandidateQuery {
             ranking: WorkerRanking::new(&function.account, &function.name),
-            terms: Quotas::default().terms(&function, Version::Latest, 128),
+            settings: Quotas::default().settings(&function, Version::Latest, 128),
             waiting: 1,
             rejected: BTreeSet::new(),
         };
@@ -157,12 +157,12 @@ mod tests {
         };
         assert_eq!(ranks(&query), [0, 1, 2, 3]);
 
-        let pool = query.terms.pools.on_demand.clone();
+        let pool = query.settings.pools.on_demand.clone();
         all[900].tables.on_granted(&pool);
         holders.on_gained(&pool, &all[900]);
         holders.on_lost([pool.clone()], &worker(all[900].id.0));
         assert_eq!(ranks(&query), [0, 1, 2, 3, 900], "another incarnation");
-        assert_eq!(holders.for_pools(&query.terms.pools).len(), 1);
+        assert_eq!(holders.for_pools(&query.settings.pools).len(), 1);
         holders.on_lost([pool], &all[900]);
 
         for worker in &all[500..] {

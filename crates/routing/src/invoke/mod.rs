@@ -315,7 +315,7 @@ impl Invoker {
         let deadline = self.now().plus(
             u64::try_from(self.timeout(self.parts.queue_timeout).as_millis()).unwrap_or(u64::MAX),
         );
-        let quota = Arc::clone(&call.entry.terms.quota);
+        let quota = Arc::clone(&call.entry.settings.quota);
         let throttles = &self.parts.metrics.throttles;
         if let Err(error) = quota.admit(self.now()) {
             self.count_throttle(call);
@@ -441,12 +441,12 @@ impl Invoker {
         deadline: MonotonicMs,
     ) -> Result<SandboxSlot, InvokeError> {
         let now = self.now();
-        let terms = &call.entry.terms;
+        let settings = &call.entry.settings;
         let arrival = Arrival {
             is_retry: again,
             is_async: call.origin.trigger.is_async,
         };
-        match queue.acquire(terms, arrival, deadline, now, self.draws()) {
+        match queue.acquire(settings, arrival, deadline, now, self.draws()) {
             AcquireResult::Slot(slot) => Ok(slot),
             AcquireResult::Refused(error) => Err(error),
             AcquireResult::Waiting {
@@ -502,7 +502,7 @@ impl Invoker {
         let to = SendContext {
             queue,
             row: slot.row(),
-            pools: &call.entry.terms.pools,
+            pools: &call.entry.settings.pools,
             parts: call.parts.clone(),
         };
         let sending = debug_span!("send").in_scope(|| slot.worker.send(to, frame, now));
@@ -511,7 +511,7 @@ impl Invoker {
         };
         let worker = slot.worker.id.0;
         slot.mark_used();
-        let settings = &call.entry.terms;
+        let settings = &call.entry.settings;
         let _running = settings
             .quota
             .begin_run(settings.pools.provisioned.is_some());

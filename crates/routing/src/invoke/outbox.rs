@@ -58,7 +58,7 @@ pub(crate) enum UnsentPortion {
 struct State {
     /// The sequence number of the current stream to the worker. A stream with an older number
     /// terminates.
-    life: u64,
+    generation: u64,
     open: bool,
     items: VecDeque<OutboxItem>,
 }
@@ -83,13 +83,13 @@ impl Outbox {
     /// Starts a new stream with `first` as its first frame.
     pub(crate) fn open(self: &Arc<Self>, first: Frame) -> OutboxStream {
         let mut state = self.state();
-        state.life += 1;
+        state.generation += 1;
         state.open = true;
         state.items.clear();
         state.items.push_back(OutboxItem::Frame(first));
         OutboxStream {
             outbox: Arc::clone(self),
-            life: state.life,
+            generation: state.generation,
         }
     }
 
@@ -98,7 +98,7 @@ impl Outbox {
     pub(crate) fn close(&self) -> Vec<u64> {
         let mut state = self.state();
         state.open = false;
-        state.life += 1;
+        state.generation += 1;
         let unsent = state
             .items
             .iter()
@@ -147,9 +147,9 @@ impl Outbox {
 
     /// Returns the next frame, `Pending` when there is none now, or `None` when this stream has
     /// ended.
-    fn next(&self, life: u64) -> Poll<Option<GatewayFrame>> {
+    fn next(&self, generation: u64) -> Poll<Option<GatewayFrame>> {
         let mut state = self.state();
-        if state.life != life {
+        if state.generation != generation {
             return Poll::Ready(None);
         }
         let frame = match state.items.pop_front() {
@@ -194,19 +194,19 @@ fn cut_rest(id: u64, mut payload: Bytes, items: &mut VecDeque<OutboxItem>) -> Fr
 #[derive(Debug)]
 pub(crate) struct OutboxStream {
     outbox: Arc<Outbox>,
-    life: u64,
+    generation: u64,
 }
 
 impl Stream for OutboxStream {
     type Item = GatewayFrame;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<GatewayFrame>> {
-        if let Poll::Ready(frame) = self.outbox.next(self.life) {
+        if let Poll::Ready(frame) = self.outbox.next(self.generation) {
             return Poll::Ready(frame);
         }
         self.outbox.waker.register(cx.waker());
         // Check again, because a frame may have arrived before the waker was registered.
-        self.outbox.next(self.life)
+        self.outbox.next(self.generation)
     }
 }
 

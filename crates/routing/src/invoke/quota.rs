@@ -329,7 +329,7 @@ impl Quotas {
 
     /// Returns the settings of a function's version as the catalog has it now. `memory_mib` is the
     /// memory of a sandbox.
-    pub(crate) fn terms(
+    pub(crate) fn settings(
         &self,
         function: &Function,
         version: Version,
@@ -351,7 +351,7 @@ impl Quotas {
         scale_out.0.count.store(max, Relaxed);
         VersionSettings {
             pools: Arc::new(pools),
-            place: None,
+            placement: None,
             memory_mib,
             sandboxes_max: None,
             quota,
@@ -446,7 +446,7 @@ mod tests {
     #[test]
     fn ten_requests_a_second_for_each_unit_and_the_reason_of_the_pool() {
         let quotas = Quotas::default();
-        let of_function = quotas.terms(&reserved(3), Version::Latest, 128).quota;
+        let of_function = quotas.settings(&reserved(3), Version::Latest, 128).quota;
         assert_eq!(admitted(&of_function, NOW), 30);
         let limited = |reason, retry_after_s| {
             Err(InvokeError::Limited {
@@ -460,7 +460,9 @@ mod tests {
         of_function.refund();
         assert_eq!(of_function.admit(NOW), Ok(()));
         assert_eq!(admitted(&of_function, NOW.plus(1_000)), 30);
-        let of_account = quotas.terms(&function("g", 1), Version::Latest, 128).quota;
+        let of_account = quotas
+            .settings(&function("g", 1), Version::Latest, 128)
+            .quota;
         assert_eq!(admitted(&of_account, NOW), 10_000);
         let reason = "FunctionInvocationRateLimitExceeded";
         assert_eq!(of_account.admit(NOW), limited(reason, 1));
@@ -469,8 +471,8 @@ mod tests {
     #[test]
     fn requests_of_other_gateways_count_for_the_whole_account() {
         let quotas = Quotas::default();
-        let a = quotas.terms(&function("a", 1), Version::Latest, 128);
-        let b = quotas.terms(&function("b", 1), Version::Latest, 128);
+        let a = quotas.settings(&function("a", 1), Version::Latest, 128);
+        let b = quotas.settings(&function("b", 1), Version::Latest, 128);
         quotas.on_others(&a.pools.on_demand, 9_990, NOW);
         assert_eq!(admitted(&b.quota, NOW), 10);
         assert_eq!(admitted(&a.quota, NOW), 0);
@@ -479,13 +481,13 @@ mod tests {
     #[test]
     fn reserved_zero_stops_with_the_concurrency_reason() {
         let quotas = Quotas::default();
-        let before = quotas.terms(&reserved(2), Version::Latest, 128).quota;
+        let before = quotas.settings(&reserved(2), Version::Latest, 128).quota;
         before.on_rejected(0, NOW);
         assert!(before.is_refused(NOW.plus(REJECTION_TTL_MS - 1)));
         let reason = "ReservedFunctionConcurrentInvocationLimitExceeded".to_owned();
-        drop(quotas.terms(&reserved(0), Version::Latest, 128));
+        drop(quotas.settings(&reserved(0), Version::Latest, 128));
         assert_eq!(before.admit(NOW), Err(InvokeError::Throttled { reason }));
-        drop(quotas.terms(&reserved(5), Version::Latest, 128));
+        drop(quotas.settings(&reserved(5), Version::Latest, 128));
         assert_eq!(before.admit(NOW), Ok(()));
         assert!(!before.is_refused(NOW), "another limit, another word");
     }
@@ -493,27 +495,27 @@ mod tests {
     #[test]
     fn the_operators_limits_reach_what_is_known_already() {
         let quotas = Quotas::default();
-        let terms = quotas.terms(&function("a", 1), Version::Latest, 128);
+        let settings = quotas.settings(&function("a", 1), Version::Latest, 128);
         quotas.set_limits(&pb::AccountLimits {
             concurrency: 100,
             requests_per_unit: 2,
             scale_out: 3,
         });
-        assert_eq!(admitted(&terms.quota, NOW), 200);
+        assert_eq!(admitted(&settings.quota, NOW), 200);
         for _ in 0..3 {
-            assert!(terms.scale_out.allows_start(NOW));
-            terms.scale_out.on_requested(NOW);
+            assert!(settings.scale_out.allows_start(NOW));
+            settings.scale_out.on_requested(NOW);
         }
-        assert!(!terms.scale_out.allows_start(NOW));
+        assert!(!settings.scale_out.allows_start(NOW));
         assert!(
-            terms
+            settings
                 .scale_out
                 .allows_start(NOW.plus(SCALE_OUT_SPAN_MS / 3 + 1))
         );
         // A configuration change does not reset the function's scale-out limit.
         assert!(
             !quotas
-                .terms(&function("a", 2), Version::Latest, 128)
+                .settings(&function("a", 2), Version::Latest, 128)
                 .scale_out
                 .allows_start(NOW)
         );
@@ -522,8 +524,8 @@ mod tests {
     #[test]
     fn unused_quotas_are_removed() {
         let quotas = Quotas::default();
-        let retained = quotas.terms(&reserved(1), Version::Latest, 128);
-        drop(quotas.terms(&function("gone", 1), Version::Latest, 128));
+        let retained = quotas.settings(&reserved(1), Version::Latest, 128);
+        drop(quotas.settings(&function("gone", 1), Version::Latest, 128));
         quotas.sweep();
         let known = quotas.known();
         assert_eq!((known.pools.len(), known.functions.len()), (1, 1));

@@ -145,7 +145,7 @@ impl Worker {
     pub(super) fn adopt_incarnation(&self, named: Incarnation) -> bool {
         let is_known = [&self.incarnation, &self.reported_incarnation]
             .iter()
-            .any(|life| life.load(Relaxed) == named.0);
+            .any(|known| known.load(Relaxed) == named.0);
         if is_known {
             self.incarnation.store(named.0, Relaxed);
         }

@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_earlier_life_does_not_take_the_place_of_a_later_one() {
+    async fn an_earlier_incarnation_does_not_replace_a_later_one() {
         let invoker = invoker();
         for (reported, known) in [(5, 5), (4, 5), (6, 6)] {
             invoker.set_worker(address(reported));

@@ -101,10 +101,10 @@ pub(super) fn event_json(event: &impl Serialize) -> EventJson {
 /// Takes the invocation that is waiting for its extensions, if there is one, in order to complete
 /// it early with `status`.
 pub(super) fn take_post(
-    life: &mut SandboxInner,
+    inner: &mut SandboxInner,
     status: EndStatus,
 ) -> Option<(Box<PostRuntimePhase>, Option<EndStatus>)> {
-    let post = life.ext.as_mut().and_then(|ext| ext.post.take());
+    let post = inner.ext.as_mut().and_then(|ext| ext.post.take());
     post.map(|post| (post, Some(status)))
 }
 
@@ -124,8 +124,8 @@ impl ExtensionState {
         self.shutdown.as_ref().and_then(Shutdown::at_us)
     }
 
-    pub(super) fn send(&mut self, place: usize, event: EventJson) {
-        if let Some(waiting) = self.waiting.get_mut(place).and_then(Option::take) {
+    pub(super) fn send(&mut self, index: usize, event: EventJson) {
+        if let Some(waiting) = self.waiting.get_mut(index).and_then(Option::take) {
             // Harmless: If the connection is closed, the extension's deadline expires.
             let _ = waiting.send(event);
         }
@@ -136,24 +136,24 @@ impl Sandbox {
     /// Records that the extensions' processes are running. `names` has names and identifiers, in
     /// start order.
     pub(crate) fn on_extensions_started(&self, names: impl IntoIterator<Item = (String, String)>) {
-        let mut life = self.life();
-        life.ext = Some(Box::new(ExtensionState::new(
+        let mut inner = self.inner();
+        inner.ext = Some(Box::new(ExtensionState::new(
             Extensions::external(names),
             false,
         )));
-        self.open_hub(&life);
+        self.open_hub(&inner);
     }
 
     /// Opens the telemetry buffer. It keeps records from the beginning, for extensions that
     /// subscribe in time.
-    fn open_hub(&self, life: &SandboxInner) {
+    fn open_hub(&self, inner: &SandboxInner) {
         let hub = TelemetryHub::new(self.clock.clone(), self.pool.key.tenant.clone());
         let ago_ms = self
             .clock
             .monotonic_us()
-            .saturating_sub(life.times.started_us)
+            .saturating_sub(inner.times.started_us)
             / 1_000;
-        hub.init_started(&self.init_facts(life), &self.pool, ago_ms);
+        hub.init_started(&self.init_info(inner), &self.pool, ago_ms);
         self.log.attach(hub);
     }
 
@@ -162,9 +162,9 @@ impl Sandbox {
         &self,
         requested: ExtensionRegistration<'_>,
     ) -> Result<String, ExtensionRejection> {
-        let mut life = self.life();
-        if life.ext.is_none() {
-            if life.state != State::Starting {
+        let mut inner = self.inner();
+        if inner.ext.is_none() {
+            if inner.state != State::Starting {
                 return Err(ExtensionRejection::RegistrationClosed);
             }
             let mut rules = Extensions::default();
@@ -173,14 +173,14 @@ impl Sandbox {
                 requested.events,
                 requested.identifier.clone(),
             )?;
-            life.ext = Some(Box::new(ExtensionState::new(rules, true)));
-            self.open_hub(&life);
+            inner.ext = Some(Box::new(ExtensionState::new(rules, true)));
+            self.open_hub(&inner);
             return Ok(requested.identifier);
         }
-        let Some(ext) = &mut life.ext else {
+        let Some(ext) = &mut inner.ext else {
             return Err(ExtensionRejection::RegistrationClosed);
         };
-        let place = ext
+        let index = ext
             .rules
             .register(requested.name, requested.events, requested.identifier)?;
         ext.waiting.resize_with(ext.rules.list().len(), || None);
@@ -192,7 +192,7 @@ impl Sandbox {
                 .map(|processes| processes.start_runtime());
             ext.is_runtime_alive = matches!(started, Some(Ok(())));
         }
-        Ok(ext.rules.list()[place].identifier.clone())
+        Ok(ext.rules.list()[index].identifier.clone())
     }
 
     /// Handles `GET /extension/event/next`. The receiver gets the event when one arrives.
@@ -203,26 +203,26 @@ impl Sandbox {
         let now = self.clock.monotonic_us();
         let unknown = || ExtensionRejection::Unknown(identifier.to_owned());
         let mut todo = DeferredActions::default();
-        let mut life = self.life();
-        let ext = life.ext.as_mut().ok_or_else(unknown)?;
-        let place = ext.rules.next(identifier)?;
+        let mut inner = self.inner();
+        let ext = inner.ext.as_mut().ok_or_else(unknown)?;
+        let index = ext.rules.next(identifier)?;
         let (waiting, receiver) = oneshot::channel();
-        ext.waiting[place] = Some(waiting);
+        ext.waiting[index] = Some(waiting);
         if let Some(shutdown) = &ext.shutdown {
-            if shutdown.is_extensions_turn() && ext.rules.takes_shutdown_event(place) {
+            if shutdown.is_extensions_turn() && ext.rules.takes_shutdown_event(index) {
                 let event = self.shutdown_event(shutdown);
-                ext.send(place, event);
+                ext.send(index, event);
             }
             return Ok(receiver);
         }
         let is_ready = ext.rules.is_ready();
         if is_ready
-            && matches!(life.state, State::Starting | State::Finishing)
-            && life.requests.waiting.is_some()
+            && matches!(inner.state, State::Starting | State::Finishing)
+            && inner.requests.waiting.is_some()
         {
-            self.on_ready(&mut life, now, &mut todo);
+            self.on_ready(&mut inner, now, &mut todo);
         }
-        drop(life);
+        drop(inner);
         self.perform(todo);
         Ok(receiver)
     }
@@ -235,9 +235,9 @@ impl Sandbox {
         error_type: &str,
         is_init: bool,
     ) -> Result<(), ExtensionRejection> {
-        let mut life = self.life();
+        let mut inner = self.inner();
         let unknown = || ExtensionRejection::Unknown(identifier.to_owned());
-        let rules = &mut life.ext.as_mut().ok_or_else(unknown)?.rules;
+        let rules = &mut inner.ext.as_mut().ok_or_else(unknown)?.rules;
         if is_init {
             rules.init_error(identifier, error_type)
         } else {
@@ -248,13 +248,13 @@ impl Sandbox {
     /// Returns the name of the extension that subscribes to telemetry, while a subscription is
     /// possible.
     pub(crate) fn may_subscribe(&self, identifier: &str) -> Result<String, SubscribeRejection> {
-        let life = self.life();
-        let rules = &life.ext.as_ref().ok_or(SubscribeRejection::Unknown)?.rules;
-        let place = rules
+        let inner = self.inner();
+        let rules = &inner.ext.as_ref().ok_or(SubscribeRejection::Unknown)?.rules;
+        let index = rules
             .find(identifier)
             .map_err(|_| SubscribeRejection::Unknown)?;
-        if life.state == State::Starting {
-            Ok(rules.list()[place].name.clone())
+        if inner.state == State::Starting {
+            Ok(rules.list()[index].name.clone())
         } else {
             Err(SubscribeRejection::Closed)
         }
@@ -286,16 +286,16 @@ impl Sandbox {
     }
 
     /// Records that the runtime waits for an event. Returns whether all extensions do too.
-    pub(super) fn on_runtime_ready(&self, life: &mut SandboxInner, now: u64) -> bool {
-        let facts = self.init_facts(life);
-        let is_init = life.state == State::Starting;
-        let Some(ext) = &mut life.ext else {
+    pub(super) fn on_runtime_ready(&self, inner: &mut SandboxInner, now: u64) -> bool {
+        let info = self.init_info(inner);
+        let is_init = inner.state == State::Starting;
+        let Some(ext) = &mut inner.ext else {
             return true;
         };
         ext.rules.on_runtime_next();
         if let Some(hub) = self.log.hub() {
             if is_init && !std::mem::replace(&mut ext.is_runtime_done, true) {
-                hub.init_runtime_done(&facts, &EndStatus::Success);
+                hub.init_runtime_done(&info, &EndStatus::Success);
             } else if let Some(post) = ext
                 .post
                 .as_mut()
@@ -311,15 +311,15 @@ impl Sandbox {
     /// Sends the INVOKE event to the extensions that subscribe to it.
     pub(super) fn send_invoke(
         &self,
-        life: &mut SandboxInner,
+        inner: &mut SandboxInner,
         delivery: &RuntimeEvent,
         version: &str,
     ) {
         if let Some(hub) = self.log.hub() {
             hub.started(&delivery.request_id, version, &delivery.trace_id);
         }
-        let Some(ext) = &mut life.ext else { return };
-        for place in ext.rules.on_invoke() {
+        let Some(ext) = &mut inner.ext else { return };
+        for index in ext.rules.on_invoke() {
             let event = InvokeEvent {
                 event_type: "INVOKE",
                 deadline_ms: delivery.deadline_unix_ms,
@@ -330,21 +330,21 @@ impl Sandbox {
                     value: &delivery.trace_id,
                 },
             };
-            ext.send(place, event_json(&event));
+            ext.send(index, event_json(&event));
         }
     }
 
     /// Records that the runtime has responded. The invocation completes when its extensions are
     /// done.
     pub(super) fn on_responded(
-        life: &mut SandboxInner,
+        inner: &mut SandboxInner,
         mut current: CurrentInvocation,
         posted: PostedResult,
         now: u64,
         todo: &mut DeferredActions,
     ) {
-        let is_streaming = life.is_streaming();
-        let Some(ext) = &mut life.ext else { return };
+        let is_streaming = inner.is_streaming();
+        let Some(ext) = &mut inner.ext else { return };
         let permit = match permit_release(Some(&ext.rules), is_streaming) {
             PermitRelease::WithResponse => None,
             PermitRelease::WhenReady => current.invocation.permit.take(),
@@ -370,8 +370,8 @@ impl Sandbox {
     }
 
     /// Returns whether the initialisation runs as a phase of its own or within an invocation.
-    pub(super) fn init_phase(&self, life: &SandboxInner) -> InitPhase {
-        if life.requests.pending.is_some() {
+    pub(super) fn init_phase(&self, inner: &SandboxInner) -> InitPhase {
+        if inner.requests.pending.is_some() {
             InitPhase::Invoke
         } else {
             InitPhase::Init
@@ -382,14 +382,14 @@ impl Sandbox {
     /// from now on.
     pub(super) fn report_init_done(
         &self,
-        life: &mut SandboxInner,
+        inner: &mut SandboxInner,
         init_us: u64,
         phase: InitPhase,
         status: &EndStatus,
     ) {
-        let facts = crate::telemetry::init_info(self.initialization(), phase);
-        self.log_init_end(life, facts, init_us, phase, status);
-        let Some(ext) = &mut life.ext else { return };
+        let info = crate::telemetry::init_info(self.initialization(), phase);
+        self.log_init_end(inner, info, init_us, phase, status);
+        let Some(ext) = &mut inner.ext else { return };
         for extension in ext.rules.list() {
             let (name, state) = (&extension.name, extension.state);
             self.log
@@ -400,17 +400,17 @@ impl Sandbox {
         }
         if let Some(hub) = self.log.hub() {
             if !std::mem::replace(&mut ext.is_runtime_done, true) {
-                hub.init_runtime_done(&facts, status);
+                hub.init_runtime_done(&info, status);
             }
-            hub.init_done(&facts, ext.rules.list(), status, init_us);
+            hub.init_done(&info, ext.rules.list(), status, init_us);
         }
     }
 
-    pub(super) fn init_facts(
+    pub(super) fn init_info(
         &self,
-        life: &SandboxInner,
+        inner: &SandboxInner,
     ) -> crate::rules::telemetry::event::InitInfo {
-        crate::telemetry::init_info(self.initialization(), self.init_phase(life))
+        crate::telemetry::init_info(self.initialization(), self.init_phase(inner))
     }
 
     /// Handles an event of a process.
@@ -425,35 +425,35 @@ impl Sandbox {
             ProcessEvent::Ended(SandboxProcess::Runtime, status) => {
                 self.on_runtime_exit(status, now)
             }
-            ProcessEvent::ExecFailed(SandboxProcess::Extension(place), errno) => {
-                let mut life = self.life();
-                let Some(ext) = &mut life.ext else { return };
-                ext.rules.on_launch_error(place);
+            ProcessEvent::ExecFailed(SandboxProcess::Extension(index), errno) => {
+                let mut inner = self.inner();
+                let Some(ext) = &mut inner.ext else { return };
+                ext.rules.on_launch_error(index);
                 let name = ext
                     .rules
                     .list()
-                    .get(place)
+                    .get(index)
                     .map(|e| e.name.clone())
                     .unwrap_or_default();
                 let text = format!("fork/exec /opt/extensions/{name}: {}", errno_text(errno));
-                let todo = self.fail(&mut life, ExtensionFailure::LaunchError, text, now);
-                drop(life);
+                let todo = self.fail(&mut inner, ExtensionFailure::LaunchError, text, now);
+                drop(inner);
                 self.perform(todo);
             }
-            ProcessEvent::Ended(SandboxProcess::Extension(place), status) => {
-                self.on_extension_exit(place, status, now);
+            ProcessEvent::Ended(SandboxProcess::Extension(index), status) => {
+                self.on_extension_exit(index, status, now);
             }
         }
     }
 
     fn on_runtime_exit(&self, status: ExitStatus, now: u64) {
-        let mut life = self.life();
-        let Some(ext) = &mut life.ext else { return };
+        let mut inner = self.inner();
+        let Some(ext) = &mut inner.ext else { return };
         ext.is_runtime_alive = false;
         let presence = ext.rules.presence();
         if let Some(shutdown) = &mut ext.shutdown {
             if let Some(step) = shutdown.on_runtime_exit(presence) {
-                self.take_step(&mut life, step);
+                self.take_step(&mut inner, step);
             }
             return;
         }
@@ -469,23 +469,23 @@ impl Sandbox {
         } else {
             status
         };
-        let mut todo = self.on_runtime_exited(&mut life, status, now);
+        let mut todo = self.on_runtime_exited(&mut inner, status, now);
         todo.kill = Some(ShutdownReason::Failure);
-        drop(life);
+        drop(inner);
         self.perform(todo);
     }
 
-    fn on_extension_exit(&self, place: usize, status: ExitStatus, now: u64) {
-        let mut life = self.life();
-        let Some(ext) = &mut life.ext else { return };
-        let failure = ext.rules.on_exit(place);
-        if let Some(waiting) = ext.waiting.get_mut(place) {
+    fn on_extension_exit(&self, index: usize, status: ExitStatus, now: u64) {
+        let mut inner = self.inner();
+        let Some(ext) = &mut inner.ext else { return };
+        let failure = ext.rules.on_exit(index);
+        if let Some(waiting) = ext.waiting.get_mut(index) {
             *waiting = None;
         }
         let is_over = ext.rules.is_over();
         if let Some(shutdown) = &mut ext.shutdown {
             if let Some(step) = is_over.then(|| shutdown.on_extensions_done()).flatten() {
-                self.take_step(&mut life, step);
+                self.take_step(&mut inner, step);
             }
             return;
         }
@@ -495,36 +495,36 @@ impl Sandbox {
             ExitStatus::Signaled(signal) => signal_text(signal),
             ExitStatus::OutOfMemory => signal_text(libc::SIGKILL),
         };
-        let todo = self.fail(&mut life, failure, text, now);
-        drop(life);
+        let todo = self.fail(&mut inner, failure, text, now);
+        drop(inner);
         self.perform(todo);
     }
 
     /// Terminates the sandbox because an extension failed.
     fn fail(
         &self,
-        life: &mut SandboxInner,
+        inner: &mut SandboxInner,
         failure: ExtensionFailure,
         text: String,
         now: u64,
     ) -> DeferredActions {
         let fault = FunctionFailure::Extension { failure, text };
         let mut todo = DeferredActions::default();
-        match life.state {
+        match inner.state {
             State::Starting => {
-                life.state = State::InitFailed;
-                life.times.deadline_us = None;
-                todo = Self::init_failed(life, fault, now, self);
+                inner.state = State::InitFailed;
+                inner.times.deadline_us = None;
+                todo = Self::init_failed(inner, fault, now, self);
             }
             State::Idle | State::Bound | State::Busy | State::Finishing => {
-                todo.pool.failed_idle = self.is_provisioned && life.state == State::Idle;
+                todo.pool.failed_idle = self.is_provisioned && inner.state == State::Idle;
                 // Harmless: A state that rejects `Kill` needs no change.
-                if let Ok(transition) = life.state.on(Event::Kill) {
-                    life.state = transition.next;
+                if let Ok(transition) = inner.state.on(Event::Kill) {
+                    inner.state = transition.next;
                 }
-                todo.lost = life.requests.pending.take();
-                todo.over = take_post(life, fault.end_status());
-                todo.ended = life
+                todo.lost = inner.requests.pending.take();
+                todo.over = take_post(inner, fault.end_status());
+                todo.ended = inner
                     .requests
                     .current
                     .take()

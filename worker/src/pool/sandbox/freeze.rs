@@ -78,12 +78,12 @@ impl FreezeTimer {
 
 impl Sandbox {
     /// Schedules the freeze, because the runtime waits for an event that has not arrived yet.
-    pub(super) fn freeze_soon(&self, life: &mut SandboxInner, now_us: u64) {
+    pub(super) fn freeze_soon(&self, inner: &mut SandboxInner, now_us: u64) {
         // A debugged sandbox is not frozen. Its distant time would hold up the freezer's whole list.
         if self.launched.is_debugged.load(Ordering::Relaxed) {
             return;
         }
-        if let Some(at_us) = life.freeze.on_idle(now_us) {
+        if let Some(at_us) = inner.freeze.on_idle(now_us) {
             self.pool.shared.freezer.push(at_us, self.this.clone());
         }
     }
@@ -92,17 +92,17 @@ impl Sandbox {
     /// again. A sandbox that cannot be frozen keeps running.
     pub(in crate::pool) fn freeze_or_wait(&self) -> Option<u64> {
         let now_us = self.clock.monotonic_us();
-        let mut life = self.life();
-        match life.freeze.on_check(now_us) {
+        let mut inner = self.inner();
+        match inner.freeze.on_check(now_us) {
             FreezeCheck::Again(at_us) => return Some(at_us),
-            FreezeCheck::Freeze if life.state == State::Idle => {}
+            FreezeCheck::Freeze if inner.state == State::Idle => {}
             FreezeCheck::Freeze | FreezeCheck::Nothing => return None,
         }
         let control = self.launched.control.get()?;
         match control.freeze() {
             Ok(()) => {
-                life.freeze.is_frozen = true;
-                if let Some(charge) = &mut life.memory {
+                inner.freeze.is_frozen = true;
+                if let Some(charge) = &mut inner.memory {
                     charge.on_idle();
                 }
                 if let Some(hub) = self.log.hub() {
@@ -116,8 +116,8 @@ impl Sandbox {
 
     /// Thaws the sandbox before it gets an event. Returns false when it stays frozen. It is then
     /// unusable.
-    pub(super) fn thaw(&self, life: &mut SandboxInner) -> bool {
-        if !life.freeze.on_busy() {
+    pub(super) fn thaw(&self, inner: &mut SandboxInner) -> bool {
+        if !inner.freeze.on_busy() {
             return true;
         }
         let thawed = self

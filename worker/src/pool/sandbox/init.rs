@@ -18,7 +18,7 @@ use crate::rules::telemetry::runtime::RuntimeVersion;
 impl Sandbox {
     /// Whether an invocation is already assigned to the sandbox and waits for it to start.
     pub(in crate::pool) fn is_taken(&self) -> bool {
-        self.life().requests.pending.is_some()
+        self.inner().requests.pending.is_some()
     }
 
     pub(crate) fn initialization(&self) -> InitializationType {
@@ -41,19 +41,19 @@ impl Sandbox {
     /// Handles `POST /init/error`, or a program that cannot be executed.
     pub(crate) fn on_init_error(&self, fault: FunctionFailure) -> Result<(), RuntimeApiRejection> {
         let now = self.clock.monotonic_us();
-        let mut life = self.life();
-        let step = life
+        let mut inner = self.inner();
+        let step = inner
             .state
             .on(Event::InitError)
             .map_err(|_| RuntimeApiRejection::InvalidState)?;
-        life.state = step.next;
+        inner.state = step.next;
         if step.outcome != Step::KeepInitError {
             // The sandbox is already terminating, so its init error is ignored.
             return Ok(());
         }
-        life.times.deadline_us = Some(now + INIT_ERROR_GRACE_US);
-        let todo = Self::init_failed(&mut life, fault, now, self);
-        drop(life);
+        inner.times.deadline_us = Some(now + INIT_ERROR_GRACE_US);
+        let todo = Self::init_failed(&mut inner, fault, now, self);
+        drop(inner);
         self.wake.notify_one();
         self.perform(todo);
         Ok(())
@@ -63,23 +63,23 @@ impl Sandbox {
     /// the error. Otherwise the next invocation runs the phase again, as AWS does, because the
     /// cause may have been temporary.
     pub(super) fn init_failed(
-        life: &mut SandboxInner,
+        inner: &mut SandboxInner,
         fault: FunctionFailure,
         now: u64,
         sandbox: &Self,
     ) -> DeferredActions {
-        life.start_slot = None;
-        life.times.init_span = None;
+        inner.start_slot = None;
+        inner.times.init_span = None;
         let mut todo = DeferredActions::default();
-        let init_us = now.saturating_sub(life.times.started_us);
-        let phase = if life.requests.pending.is_some() {
+        let init_us = now.saturating_sub(inner.times.started_us);
+        let phase = if inner.requests.pending.is_some() {
             InitPhase::Invoke
         } else {
             InitPhase::Init
         };
-        sandbox.report_init_done(life, init_us, phase, &fault.end_status());
-        life.snap_start.on_failure(&fault);
-        if let Some(invocation) = life.requests.pending.take() {
+        sandbox.report_init_done(inner, init_us, phase, &fault.end_status());
+        inner.snap_start.on_failure(&fault);
+        if let Some(invocation) = inner.requests.pending.take() {
             let version = invocation.version.version.to_string();
             let (id, trace_id) = (&invocation.request_id, &invocation.trace_id);
             sandbox.log.write_start(id, &version, trace_id);
@@ -92,25 +92,25 @@ impl Sandbox {
             };
             let current = CurrentInvocation {
                 invocation,
-                taken_us: life.times.started_us,
+                taken_us: inner.times.started_us,
             };
             todo.ended = Some((current, ending));
             todo.kill = Some(ShutdownReason::Failure);
             todo.pool.remove = true;
         } else {
-            life.has_failed = true;
+            inner.has_failed = true;
             todo.pool.init_failed = true;
             // An invocation that arrived early, while the program was starting, is rejected so that
             // it is treated as if it had arrived after the failure.
-            todo.lost = life.requests.early.take();
+            todo.lost = inner.requests.early.take();
         }
         todo
     }
 
     /// Reports the start of the init phase.
-    pub(super) fn log_init_start(&self, life: &SandboxInner) {
+    pub(super) fn log_init_start(&self, inner: &SandboxInner) {
         let version = self.pool.key.version.to_string();
-        if life.snap_start.is_restore() {
+        if inner.snap_start.is_restore() {
             let runtime = self.pool.runtime.as_ref();
             let record = Record::RestoreStart {
                 runtime,
@@ -125,7 +125,7 @@ impl Sandbox {
             return self.log.write_platform(LinePosition::Now, &record, line);
         }
         let record = Record::InitStart {
-            facts: self.init_facts(life),
+            info: self.init_info(inner),
             runtime: self.pool.runtime.as_ref(),
             function: self.pool.key.function.as_str(),
             version: &version,
@@ -138,26 +138,26 @@ impl Sandbox {
     /// invocation's REPORT line covers a success.
     pub(super) fn log_init_end(
         &self,
-        life: &mut SandboxInner,
-        facts: InitInfo,
+        inner: &mut SandboxInner,
+        info: InitInfo,
         duration_us: u64,
         phase: InitPhase,
         status: &EndStatus,
     ) {
-        if life.snap_start.is_restore() {
-            return self.report_restore_done(life, status);
+        if inner.snap_start.is_restore() {
+            return self.report_restore_done(inner, status);
         }
-        let done = Record::InitRuntimeDone { facts, status };
+        let done = Record::InitRuntimeDone { info, status };
         self.log
             .write_platform(LinePosition::Now, &done, String::new);
         let report = Record::InitReport {
-            facts,
+            info,
             status,
             duration_us,
         };
         self.log
             .write_platform(LinePosition::Now, &report, || match status {
-                EndStatus::Success if life.snap_start.is_template() => {
+                EndStatus::Success if inner.snap_start.is_template() => {
                     template_report_line(duration_us)
                 }
                 EndStatus::Success => String::new(),

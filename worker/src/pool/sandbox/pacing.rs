@@ -12,7 +12,7 @@ use crate::sandbox::driver::{INIT_SHARE_MILLIS, SandboxControl};
 impl Sandbox {
     /// Supervises the init phase, whose timeout bounds this loop.
     pub(in crate::pool) async fn pace_init(&self, control: &dyn SandboxControl) {
-        let is_awaited = self.is_taken() || self.life().requests.early.is_some();
+        let is_awaited = self.is_taken() || self.inner().requests.early.is_some();
         let is_additional = !is_awaited && self.pool.counts().busy > 0;
         if is_additional {
             self.set_init_share(control, self.pool.cpu_millis().min(INIT_SHARE_MILLIS) / 2);
@@ -21,7 +21,7 @@ impl Sandbox {
         loop {
             tokio::time::sleep(Duration::from_micros(INIT_CHECK_US)).await;
             age_us += INIT_CHECK_US;
-            if self.life().state != State::Starting {
+            if self.inner().state != State::Starting {
                 return;
             }
             if is_additional && age_us == YIELD_US {
@@ -31,7 +31,7 @@ impl Sandbox {
                 let total_us = usage.used_us.saturating_add_signed(control.starved_us());
                 total_us.saturating_sub(std::mem::replace(&mut before_us, total_us))
             });
-            if !needs_slot(age_us, runnable_us) && self.life().start_slot.take().is_some() {
+            if !needs_slot(age_us, runnable_us) && self.inner().start_slot.take().is_some() {
                 self.pool.on_start_slot_free();
             }
         }
@@ -39,8 +39,8 @@ impl Sandbox {
 
     fn set_init_share(&self, control: &dyn SandboxControl, millis: u32) {
         // The lock keeps this from overwriting the share that follows the init phase.
-        let life = self.life();
-        if life.state == State::Starting
+        let inner = self.inner();
+        if inner.state == State::Starting
             && let Err(error) = control.set_cpu_share(millis)
         {
             warn!(sandbox = self.id.0, %error, "the cpu share cannot be set");

@@ -28,10 +28,10 @@ impl Sandbox {
     }
 
     /// Notes the end of the init phase.
-    pub(super) fn start_reports(&self, life: &mut SandboxInner, now_us: u64) {
-        let state = &mut life.times.reports;
+    pub(super) fn start_reports(&self, inner: &mut SandboxInner, now_us: u64) {
+        let state = &mut inner.times.reports;
         state.ready_us = Some(now_us);
-        state.billed_init_us = life.times.init_us.unwrap_or(0);
+        state.billed_init_us = inner.times.init_us.unwrap_or(0);
         state.cpu = CpuMeter::new(self.cpu_usage().unwrap_or_default());
     }
 
@@ -42,8 +42,8 @@ impl Sandbox {
         duration_us: u64,
     ) -> RunReport {
         let now_us = self.clock.monotonic_us();
-        let life = &mut *self.life();
-        let state = &mut life.times.reports;
+        let inner = &mut *self.inner();
+        let state = &mut inner.times.reports;
         // An init phase may run within the invocation, and may never complete.
         let ready_us = state.ready_us.unwrap_or(now_us);
         let delivered_us = current.taken_us.max(ready_us);
@@ -55,13 +55,13 @@ impl Sandbox {
             run_us,
             throttled_us: cpu.map_or(0, |cpu| cpu.throttled_us),
             cpu_us: cpu.map(|cpu| cpu.used_us),
-            max_memory_used_mib: life.peak.mib.min(self.pool.memory_mib()),
+            max_memory_used_mib: inner.peak.mib.min(self.pool.memory_mib()),
             log_stream: self.log.names().1.as_str().to_owned(),
             billed_ms: u32::try_from(billed_ms(billed_us)).unwrap_or(u32::MAX),
             ..RunReport::default()
         };
         if !std::mem::replace(&mut state.has_reported, true) {
-            let began_us = state.restore_began_us.unwrap_or(life.times.started_us);
+            let began_us = state.restore_began_us.unwrap_or(inner.times.started_us);
             let spawned_us = began_us.max(state.created_us);
             report.code_us = spawned_us - state.created_us;
             report.init_us = ready_us.saturating_sub(spawned_us);

@@ -63,22 +63,26 @@ impl Sandbox {
     /// Returns `None` while a response is arriving. Also returns `None` for a runtime that streams
     /// its responses, because such a runtime may request the next event before its response has
     /// been read.
-    pub(super) fn redeliver_event(&self, life: &SandboxInner, now_us: u64) -> Option<RuntimeEvent> {
-        let is_responding = life.requests.stream.is_some() || life.body.available_permits() == 0;
-        let current = life.requests.current.as_ref().filter(|_| !is_responding)?;
-        let left_us = life.times.deadline_us?.saturating_sub(now_us);
+    pub(super) fn redeliver_event(
+        &self,
+        inner: &SandboxInner,
+        now_us: u64,
+    ) -> Option<RuntimeEvent> {
+        let is_responding = inner.requests.stream.is_some() || inner.body.available_permits() == 0;
+        let current = inner.requests.current.as_ref().filter(|_| !is_responding)?;
+        let left_us = inner.times.deadline_us?.saturating_sub(now_us);
         let deadline_unix_ms = self.clock.unix_ms() + left_us / 1_000;
         Some(current.invocation.delivery(deadline_unix_ms))
     }
 
     /// Checks that this is the current invocation. Returns whether its caller wants the log.
     pub(crate) fn check_current(&self, request_id: &str) -> Result<bool, RuntimeApiRejection> {
-        let life = self.life();
-        match &life.requests.current {
+        let inner = self.inner();
+        match &inner.requests.current {
             Some(current) if current.invocation.request_id == request_id => {
                 Ok(current.invocation.log_tail)
             }
-            _ => Err(life.unexpected_response_rejection(request_id)),
+            _ => Err(inner.unexpected_response_rejection(request_id)),
         }
     }
 
@@ -88,15 +92,15 @@ impl Sandbox {
         &self,
         request_id: &str,
     ) -> Result<(DropGuard, Option<PartSender>), RuntimeApiRejection> {
-        let mut life = self.life();
-        let parts = match &life.requests.current {
+        let mut inner = self.inner();
+        let parts = match &inner.requests.current {
             Some(current) if current.invocation.request_id == request_id => {
                 current.invocation.reply.parts()
             }
-            _ => return Err(life.unexpected_response_rejection(request_id)),
+            _ => return Err(inner.unexpected_response_rejection(request_id)),
         };
         let stream = CancellationToken::new();
-        life.requests.stream = Some(stream.clone());
+        inner.requests.stream = Some(stream.clone());
         Ok((stream.drop_guard(), parts))
     }
 
@@ -104,7 +108,7 @@ impl Sandbox {
     /// AWS's client for Node.js requests the next event as soon as it has written the end of a
     /// response, which the worker may not have read yet.
     pub(crate) fn stream(&self) -> Option<CancellationToken> {
-        self.life().requests.stream.clone()
+        self.inner().requests.stream.clone()
     }
 
     /// Starts a buffered response for the current invocation. Returns the semaphore with the permit
@@ -114,6 +118,6 @@ impl Sandbox {
         request_id: &str,
     ) -> Result<Arc<Semaphore>, RuntimeApiRejection> {
         self.check_current(request_id)?;
-        Ok(Arc::clone(&self.life().body))
+        Ok(Arc::clone(&self.inner().body))
     }
 }

@@ -25,11 +25,11 @@ impl Sandbox {
         let Some(control) = self.launched.control.get() else {
             return;
         };
-        let mut life = self.life();
-        life.times.boost_until_us = None;
-        let is_thawed = life.ext.is_none() || self.thaw(&mut life);
-        let Some(ext) = life.ext.as_mut().filter(|_| is_thawed) else {
-            drop(life);
+        let mut inner = self.inner();
+        inner.times.boost_until_us = None;
+        let is_thawed = inner.ext.is_none() || self.thaw(&mut inner);
+        let Some(ext) = inner.ext.as_mut().filter(|_| is_thawed) else {
+            drop(inner);
             return control.kill();
         };
         if ext.shutdown.is_some() {
@@ -49,12 +49,12 @@ impl Sandbox {
         if let Some(hub) = self.log.hub() {
             hub.flush();
         }
-        self.take_step(&mut life, step);
+        self.take_step(&mut inner, step);
     }
 
     /// Runs the next step of the shutdown phase if it is due.
-    pub(super) fn shut_down_if_due(&self, life: &mut SandboxInner, now: u64) {
-        let (Some(control), Some(ext)) = (self.launched.control.get(), &mut life.ext) else {
+    pub(super) fn shut_down_if_due(&self, inner: &mut SandboxInner, now: u64) {
+        let (Some(control), Some(ext)) = (self.launched.control.get(), &mut inner.ext) else {
             return;
         };
         let presence = ext.rules.presence();
@@ -62,12 +62,12 @@ impl Sandbox {
         let due = ext.shutdown.as_mut().filter(is_due);
         let step = due.and_then(|shutdown| shutdown.on_time(presence, now, control.starved_us()));
         if let Some(step) = step {
-            self.take_step(life, step);
+            self.take_step(inner, step);
         }
     }
 
-    pub(super) fn take_step(&self, life: &mut SandboxInner, step: ShutdownStep) {
-        let (Some(control), Some(ext)) = (self.launched.control.get(), life.ext.as_mut()) else {
+    pub(super) fn take_step(&self, inner: &mut SandboxInner, step: ShutdownStep) {
+        let (Some(control), Some(ext)) = (self.launched.control.get(), inner.ext.as_mut()) else {
             return;
         };
         match step {
@@ -81,13 +81,13 @@ impl Sandbox {
                     // Harmless: A runtime that is still alive is killed with its sandbox.
                     let _ = processes.kill_runtime();
                 }
-                for place in ext.rules.on_shutdown() {
+                for index in ext.rules.on_shutdown() {
                     let event = ext
                         .shutdown
                         .as_ref()
                         .map(|shutdown| self.shutdown_event(shutdown));
                     if let Some(event) = event {
-                        ext.send(place, event);
+                        ext.send(index, event);
                     }
                 }
                 let is_over = ext.rules.is_over();

@@ -69,28 +69,28 @@ impl Sandbox {
         &self,
     ) -> (oneshot::Receiver<TemplateResult>, Option<MemoryCharge>) {
         let (sender, receiver) = oneshot::channel();
-        let mut life = self.life();
-        life.snap_start = SnapStartPhase::Template(Some(sender));
-        (receiver, life.memory.take())
+        let mut inner = self.inner();
+        inner.snap_start = SnapStartPhase::Template(Some(sender));
+        (receiver, inner.memory.take())
     }
 
     pub(crate) fn is_template(&self) -> bool {
-        self.life().snap_start.is_template()
+        self.inner().snap_start.is_template()
     }
 
     /// Whether the sandbox is in its after-restore hooks, or has failed there.
     pub(crate) fn is_restoring(&self) -> bool {
         matches!(
-            self.life().snap_start,
+            self.inner().snap_start,
             SnapStartPhase::Restore { .. } | SnapStartPhase::Fallback
         )
     }
 
     /// Records that the sandbox's processes come from a snapshot.
     pub(in crate::pool) fn on_restored(&self, began_us: u64, is_discarded: Arc<AtomicBool>) {
-        let mut life = self.life();
-        life.times.reports.restore_began_us = Some(began_us);
-        life.snap_start = SnapStartPhase::Restore {
+        let mut inner = self.inner();
+        inner.times.reports.restore_began_us = Some(began_us);
+        inner.snap_start = SnapStartPhase::Restore {
             began_us,
             is_discarded,
         };
@@ -99,44 +99,44 @@ impl Sandbox {
     /// Handles `GET /restore/next`. Returns whether the runtime may continue. A template's never
     /// does.
     pub(crate) fn on_restore_next(&self) -> Result<bool, RuntimeApiRejection> {
-        let mut life = self.life();
-        if life.state != State::Starting {
+        let mut inner = self.inner();
+        if inner.state != State::Starting {
             return Err(RuntimeApiRejection::InvalidState);
         }
-        match life.snap_start {
-            SnapStartPhase::None => life.snap_start = SnapStartPhase::Fallback,
+        match inner.snap_start {
+            SnapStartPhase::None => inner.snap_start = SnapStartPhase::Fallback,
             SnapStartPhase::Template(_) => {
-                self.on_template_ready(&mut life, ResumePoint::RestoreNext)
+                self.on_template_ready(&mut inner, ResumePoint::RestoreNext)
             }
             SnapStartPhase::Restore { .. } | SnapStartPhase::Fallback => {}
         }
-        Ok(!life.snap_start.is_template())
+        Ok(!inner.snap_start.is_template())
     }
 
     /// Completes the init phase of a template.
-    pub(super) fn on_template_ready(&self, life: &mut SandboxInner, resume: ResumePoint) {
+    pub(super) fn on_template_ready(&self, inner: &mut SandboxInner, resume: ResumePoint) {
         let init_us = self
             .clock
             .monotonic_us()
-            .saturating_sub(life.times.started_us);
-        self.report_init_done(life, init_us, InitPhase::Init, &EndStatus::Success);
+            .saturating_sub(inner.times.started_us);
+        self.report_init_done(inner, init_us, InitPhase::Init, &EndStatus::Success);
         // The checkpoint kills the processes, which is no failure of the function.
-        life.state = State::Stopping;
-        life.times.deadline_us = None;
-        life.start_slot = None;
-        life.snap_start.finish_template(match life.ext {
+        inner.state = State::Stopping;
+        inner.times.deadline_us = None;
+        inner.start_slot = None;
+        inner.snap_start.finish_template(match inner.ext {
             Some(_) => Err(BuildError::Unsupported("it has extensions".to_owned())),
             None => Ok(resume),
         });
     }
 
     /// Reports the end of the restore phase, if the sandbox is in one.
-    pub(super) fn report_restore_done(&self, life: &mut SandboxInner, status: &EndStatus) {
-        let SnapStartPhase::Restore { began_us, .. } = life.snap_start else {
+    pub(super) fn report_restore_done(&self, inner: &mut SandboxInner, status: &EndStatus) {
+        let SnapStartPhase::Restore { began_us, .. } = inner.snap_start else {
             return;
         };
         let duration_us = self.clock.monotonic_us().saturating_sub(began_us);
-        life.times.restore_us = life.times.init_us.map(|_| duration_us);
+        inner.times.restore_us = inner.times.init_us.map(|_| duration_us);
         self.metrics.snapshots.restore.observe(seconds(duration_us));
         let done = Record::RestoreRuntimeDone { status };
         self.log

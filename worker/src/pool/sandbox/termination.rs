@@ -51,55 +51,55 @@ impl Sandbox {
 
     /// Returns the time of the next deadline, at which the sandbox's task checks again.
     pub(crate) fn arm(&self) -> Option<u64> {
-        let mut life = self.life();
-        let shutdown_us = life.ext.as_ref().and_then(|ext| ext.shutdown_at_us());
-        let check_us = life.finishing.check_us;
+        let mut inner = self.inner();
+        let shutdown_us = inner.ext.as_ref().and_then(|ext| ext.shutdown_at_us());
+        let check_us = inner.finishing.check_us;
         let times = [
-            life.times.deadline_us,
+            inner.times.deadline_us,
             shutdown_us,
-            life.times.boost_until_us,
+            inner.times.boost_until_us,
             check_us,
         ];
-        life.times.armed_us = times.into_iter().flatten().min();
-        life.times.armed_us
+        inner.times.armed_us = times.into_iter().flatten().min();
+        inner.times.armed_us
     }
 
     /// Handles a deadline.
     pub(crate) fn on_alarm(&self) {
         let now = self.clock.monotonic_us();
         let mut todo = DeferredActions::default();
-        let mut life = self.life();
-        if life.ext.is_some() {
-            self.shut_down_if_due(&mut life, now);
+        let mut inner = self.inner();
+        if inner.ext.is_some() {
+            self.shut_down_if_due(&mut inner, now);
         }
         let is_due = |at_us: &mut u64| *at_us <= now;
-        todo.quota = life.times.boost_until_us.take_if(is_due).is_some();
-        let is_waited_for = life.state == State::Finishing && life.requests.pending.is_some();
-        if life.finishing.on_alarm(is_waited_for, now)
-            && let Some(mut invocation) = life.requests.pending.take()
+        todo.quota = inner.times.boost_until_us.take_if(is_due).is_some();
+        let is_waited_for = inner.state == State::Finishing && inner.requests.pending.is_some();
+        if inner.finishing.on_alarm(is_waited_for, now)
+            && let Some(mut invocation) = inner.requests.pending.take()
         {
             // The runtime is still working. It counts as busy until it requests its next event.
-            life.requests.at_work = invocation.permit.take();
+            inner.requests.at_work = invocation.permit.take();
             todo.refused = Some((invocation, invoke_rejection::Reason::NoSandbox));
         }
-        if life.times.deadline_us.take_if(is_due).is_none() {
-            drop(life);
+        if inner.times.deadline_us.take_if(is_due).is_none() {
+            drop(inner);
             return self.perform(todo);
         }
         // Harmless: The sandbox has left the phase that the deadline was for.
-        let Ok(transition) = life.state.on(Event::Deadline) else {
-            drop(life);
+        let Ok(transition) = inner.state.on(Event::Deadline) else {
+            drop(inner);
             return self.perform(todo);
         };
-        life.state = transition.next;
+        inner.state = transition.next;
         match transition.outcome {
             Step::InitTimedOut => {
-                todo = Self::init_failed(&mut life, FunctionFailure::InitTimedOut, now, self);
+                todo = Self::init_failed(&mut inner, FunctionFailure::InitTimedOut, now, self);
                 todo.kill = Some(ShutdownReason::Timeout);
             }
             Step::ResponseTimedOut => {
                 todo.kill = Some(ShutdownReason::Timeout);
-                todo.ended = life
+                todo.ended = inner
                     .requests
                     .current
                     .take()
@@ -107,14 +107,14 @@ impl Sandbox {
             }
             Step::KillForReset => {
                 todo.kill = Some(ShutdownReason::Timeout);
-                todo.lost = life.requests.pending.take();
-                todo.over = take_post(&mut life, EndStatus::Timeout);
-                todo.permit = life.requests.at_work.take();
+                todo.lost = inner.requests.pending.take();
+                todo.over = take_post(&mut inner, EndStatus::Timeout);
+                todo.permit = inner.requests.at_work.take();
             }
             // The runtime posted its init error and did not exit.
-            _ => todo.kill = (life.state == State::InitFailed).then_some(ShutdownReason::Failure),
+            _ => todo.kill = (inner.state == State::InitFailed).then_some(ShutdownReason::Failure),
         }
-        drop(life);
+        drop(inner);
         self.perform(todo);
     }
 
@@ -122,14 +122,14 @@ impl Sandbox {
     /// sandbox after this call.
     pub(crate) fn on_exited(&self, report: ExitReport) {
         let now = self.clock.monotonic_us();
-        let mut life = self.life();
-        life.memory = None;
+        let mut inner = self.inner();
+        inner.memory = None;
         if let Some(bytes) = report.memory_peak_bytes {
-            life.peak.mib = life.peak.mib.max(mib(bytes));
+            inner.peak.mib = inner.peak.mib.max(mib(bytes));
         }
-        let todo = self.on_runtime_exited(&mut life, report.status, now);
-        life.snap_start.finish_template(Err(BuildError::Busy));
-        drop(life);
+        let todo = self.on_runtime_exited(&mut inner, report.status, now);
+        inner.snap_start.finish_template(Err(BuildError::Busy));
+        drop(inner);
         self.perform(todo);
         self.log.flush();
     }
@@ -137,22 +137,22 @@ impl Sandbox {
     /// Records that the runtime has exited. The other processes have exited too, or will soon.
     pub(super) fn on_runtime_exited(
         &self,
-        life: &mut SandboxInner,
+        inner: &mut SandboxInner,
         status: ExitStatus,
         now: u64,
     ) -> DeferredActions {
         let mut todo = DeferredActions::default();
-        life.start_slot = None;
-        life.requests.waiting = None;
-        if life.has_failed && life.state != State::Stopping {
+        inner.start_slot = None;
+        inner.requests.waiting = None;
+        if inner.has_failed && inner.state != State::Stopping {
             // A sandbox with a failed init phase is not removed yet, because the pool keeps it for
             // one invocation, which runs the phase again.
             return todo;
         }
-        todo.pool.failed_idle = self.is_provisioned && life.state == State::Idle;
-        let outcome = match life.state.on(Event::Exited) {
+        todo.pool.failed_idle = self.is_provisioned && inner.state == State::Idle;
+        let outcome = match inner.state.on(Event::Exited) {
             Ok(transition) => {
-                life.state = transition.next;
+                inner.state = transition.next;
                 transition.outcome
             }
             // Harmless: A sandbox that exits in any other state is only removed.
@@ -160,20 +160,20 @@ impl Sandbox {
         };
         match outcome {
             Step::KeepInitError => {
-                todo = Self::init_failed(life, FunctionFailure::Exited(status), now, self);
+                todo = Self::init_failed(inner, FunctionFailure::Exited(status), now, self);
             }
             Step::ResponseExited => {
                 let ending = CompletionCause::Fault(FunctionFailure::Exited(status));
-                todo.ended = life.requests.current.take().map(|c| (c, ending));
+                todo.ended = inner.requests.current.take().map(|c| (c, ending));
                 todo.pool.remove = true;
             }
             _ => todo.pool.remove = true,
         }
         if todo.pool.remove {
-            life.state = State::Removed;
-            todo.lost = life.take_first();
-            todo.over = take_post(life, FunctionFailure::Exited(status).end_status());
-            todo.permit = life.requests.at_work.take();
+            inner.state = State::Removed;
+            todo.lost = inner.take_first();
+            todo.over = take_post(inner, FunctionFailure::Exited(status).end_status());
+            todo.permit = inner.requests.at_work.take();
         }
         todo
     }
@@ -194,8 +194,8 @@ impl Sandbox {
     }
 
     pub(super) fn stop_with(&self, failure: FunctionFailure) {
-        let mut life = self.life();
-        let reason = if life.state == State::InitFailed {
+        let mut inner = self.inner();
+        let reason = if inner.state == State::InitFailed {
             ShutdownReason::Failure
         } else {
             ShutdownReason::Spindown
@@ -209,23 +209,23 @@ impl Sandbox {
             ..DeferredActions::default()
         };
         // Harmless: A state that rejects `Kill` needs no change.
-        if let Ok(transition) = life.state.on(Event::Kill) {
-            life.state = transition.next;
+        if let Ok(transition) = inner.state.on(Event::Kill) {
+            inner.state = transition.next;
         }
-        todo.lost = life.take_first();
-        todo.over = take_post(&mut life, failure.end_status());
-        let current = life.requests.current.take();
+        todo.lost = inner.take_first();
+        todo.over = take_post(&mut inner, failure.end_status());
+        let current = inner.requests.current.take();
         todo.ended = current.map(|c| (c, CompletionCause::Fault(failure)));
-        todo.permit = life.requests.at_work.take();
-        if let Some(charge) = &mut life.memory {
+        todo.permit = inner.requests.at_work.take();
+        if let Some(charge) = &mut inner.memory {
             charge.on_stopped();
         }
-        drop(life);
+        drop(inner);
         self.perform(todo);
     }
 
     /// Whether the launch must stop.
     pub(crate) fn is_stopping(&self) -> bool {
-        matches!(self.life().state, State::Stopping | State::Removed)
+        matches!(self.inner().state, State::Stopping | State::Removed)
     }
 }

@@ -266,18 +266,18 @@ impl Extensions {
             ExtensionKind::Internal
         };
         check_events(events, kind)?;
-        let place = match found {
-            Some(place) => place,
+        let index = match found {
+            Some(index) => index,
             None => self.add_internal(name, identifier)?,
         };
-        let extension = &mut self.list[place];
+        let extension = &mut self.list[index];
         if extension.state != State::Started {
             return Err(not_allowed(extension, State::Registered, name));
         }
         extension.state = State::Registered;
         extension.invoke = events.iter().any(|event| event == "INVOKE");
         extension.shutdown = events.iter().any(|event| event == "SHUTDOWN");
-        Ok(place)
+        Ok(index)
     }
 
     fn add_internal(
@@ -311,21 +311,21 @@ impl Extensions {
 
     /// Returns the index of the extension with this identifier.
     pub(crate) fn find(&self, identifier: &str) -> Result<usize, ExtensionRejection> {
-        let place = self
+        let index = self
             .list
             .iter()
             .position(|extension| extension.identifier == identifier);
-        place.ok_or_else(|| ExtensionRejection::Unknown(identifier.to_owned()))
+        index.ok_or_else(|| ExtensionRejection::Unknown(identifier.to_owned()))
     }
 
     /// Handles `GET /event/next`: the extension has finished its work on the last event.
     pub(crate) fn next(&mut self, identifier: &str) -> Result<usize, ExtensionRejection> {
-        let place = self.find(identifier)?;
-        let extension = &mut self.list[place];
+        let index = self.find(identifier)?;
+        let extension = &mut self.list[index];
         match extension.state {
             State::Registered | State::Running => {
                 extension.state = State::Ready;
-                Ok(place)
+                Ok(index)
             }
             State::Started
             | State::Ready
@@ -368,8 +368,8 @@ impl Extensions {
         to: State,
         is_allowed: impl FnOnce(State) -> bool,
     ) -> Result<(), ExtensionRejection> {
-        let place = self.find(identifier)?;
-        let extension = &mut self.list[place];
+        let index = self.find(identifier)?;
+        let extension = &mut self.list[index];
         if !is_allowed(extension.state) {
             return Err(not_allowed(extension, to, identifier));
         }
@@ -409,18 +409,18 @@ impl Extensions {
     /// which get the SHUTDOWN event now. Extensions that are still busy get it when they request
     /// the next event: [`Extensions::takes_shutdown_event`].
     pub(crate) fn on_shutdown(&mut self) -> Vec<usize> {
-        let places = self.send(|extension| extension.shutdown);
-        for place in &places {
-            self.list[*place].is_notified = true;
+        let indexes = self.send(|extension| extension.shutdown);
+        for index in &indexes {
+            self.list[*index].is_notified = true;
         }
-        places
+        indexes
     }
 
     /// Whether the extension subscribes to the SHUTDOWN event and has not received it yet. Call
     /// this after [`Extensions::next`]. A true result marks the event as delivered, so an extension
     /// that asks again gets no further event.
-    pub(crate) fn takes_shutdown_event(&mut self, place: usize) -> bool {
-        let extension = &mut self.list[place];
+    pub(crate) fn takes_shutdown_event(&mut self, index: usize) -> bool {
+        let extension = &mut self.list[index];
         let is_new = extension.shutdown && !std::mem::replace(&mut extension.is_notified, true);
         if is_new {
             extension.state = State::Running;
@@ -429,19 +429,19 @@ impl Extensions {
     }
 
     fn send(&mut self, is_wanted: impl Fn(&Extension) -> bool) -> Vec<usize> {
-        let mut places = Vec::new();
-        for (place, extension) in self.list.iter_mut().enumerate() {
+        let mut indexes = Vec::new();
+        for (index, extension) in self.list.iter_mut().enumerate() {
             if extension.state == State::Ready && is_wanted(extension) {
                 extension.state = State::Running;
-                places.push(place);
+                indexes.push(index);
             }
         }
-        places
+        indexes
     }
 
     /// Records that an external extension's process has exited. Returns the kind of the failure.
-    pub(crate) fn on_exit(&mut self, place: usize) -> ExtensionFailure {
-        let Some(extension) = self.list.get_mut(place) else {
+    pub(crate) fn on_exit(&mut self, index: usize) -> ExtensionFailure {
+        let Some(extension) = self.list.get_mut(index) else {
             return ExtensionFailure::Crash;
         };
         let before = std::mem::replace(&mut extension.state, State::Exited);
@@ -459,8 +459,8 @@ impl Extensions {
     }
 
     /// Records that an extension's program could not be executed.
-    pub(crate) fn on_launch_error(&mut self, place: usize) {
-        if let Some(extension) = self.list.get_mut(place) {
+    pub(crate) fn on_launch_error(&mut self, index: usize) {
+        if let Some(extension) = self.list.get_mut(index) {
             extension.state = State::LaunchError;
         }
     }
@@ -588,11 +588,11 @@ mod tests {
         ready(&mut all);
         all.on_invoke();
         assert_eq!(all.on_shutdown(), [] as [usize; 0]);
-        let place = all.next("id-a").unwrap();
-        assert!(all.takes_shutdown_event(place));
+        let index = all.next("id-a").unwrap();
+        assert!(all.takes_shutdown_event(index));
         assert_eq!(all.list()[0].state, State::Running);
-        let place = all.next("id-a").unwrap();
-        assert!(!all.takes_shutdown_event(place), "notified once");
+        let index = all.next("id-a").unwrap();
+        assert!(!all.takes_shutdown_event(index), "notified once");
     }
 
     #[test]
@@ -628,8 +628,8 @@ mod tests {
         let state = "Extension.InvalidExtensionState";
         let twice = "State transition from Registered to Registered failed for extension a. Error: State transition is not allowed";
         check(&mut all, "a", &[], state, twice);
-        for place in 1..EXTENSIONS_MAX {
-            all.register(&format!("i{place}"), &[], format!("id-{place}"))
+        for index in 1..EXTENSIONS_MAX {
+            all.register(&format!("i{index}"), &[], format!("id-{index}"))
                 .unwrap();
         }
         check(

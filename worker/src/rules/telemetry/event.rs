@@ -63,7 +63,7 @@ pub(crate) enum Record<'a> {
     /// `platform.initStart`.
     InitStart {
         /// The type and phase of the initialization.
-        facts: InitInfo,
+        info: InitInfo,
         /// The runtime; `None` for a function that uses an image.
         runtime: Option<&'a RuntimeVersion>,
         /// The function's unqualified name.
@@ -74,14 +74,14 @@ pub(crate) enum Record<'a> {
     /// `platform.initRuntimeDone`: the runtime requested its first event, or failed.
     InitRuntimeDone {
         /// The type and phase of the initialization.
-        facts: InitInfo,
+        info: InitInfo,
         /// The result of the initialization.
         status: &'a EndStatus,
     },
     /// `platform.initReport`.
     InitReport {
         /// The type and phase of the initialization.
-        facts: InitInfo,
+        info: InitInfo,
         /// The result of the initialization.
         status: &'a EndStatus,
         /// The duration of the phase, microseconds.
@@ -250,11 +250,11 @@ impl Record<'_> {
     fn body(&self) -> serde_json::Value {
         match self {
             Self::InitStart {
-                facts,
+                info,
                 runtime,
                 function,
                 version,
-            } => start_record(json!(facts), *runtime, function, version),
+            } => start_record(json!(info), *runtime, function, version),
             Self::RestoreStart {
                 runtime,
                 function,
@@ -268,13 +268,13 @@ impl Record<'_> {
                 let record = json!({"metrics": {"durationMs": ms(*duration_us)}});
                 with(record, status, &[], "")
             }
-            Self::InitRuntimeDone { facts, status } => with(json!(facts), status, &[], ""),
+            Self::InitRuntimeDone { info, status } => with(json!(info), status, &[], ""),
             Self::InitReport {
-                facts,
+                info,
                 status,
                 duration_us,
             } => {
-                let mut record = json!(facts);
+                let mut record = json!(info);
                 record["metrics"] = json!({"durationMs": ms(*duration_us)});
                 with(record, status, &[], "")
             }
@@ -307,7 +307,7 @@ impl Record<'_> {
                 let record = json!({"requestId": request_id, "metrics": metrics});
                 with(record, status, spans, trace_id)
             }
-            Self::Report(facts) => report_record(facts),
+            Self::Report(info) => report_record(info),
             Self::LogsDropped(dropped) => json!({
                 "reason": "Some logs were dropped because the downstream consumer is slower than the logs production rate",
                 "droppedRecords": dropped.records,
@@ -372,8 +372,8 @@ fn extension_record(extension: &Extension) -> serde_json::Value {
     record
 }
 
-fn report_record(facts: &ReportInfo<'_>) -> serde_json::Value {
-    let report = facts.report;
+fn report_record(info: &ReportInfo<'_>) -> serde_json::Value {
+    let report = info.report;
     let mut metrics = json!({
         "durationMs": ms(report.duration_us),
         "billedDurationMs": billed_ms(report.billed_us()),
@@ -387,7 +387,7 @@ fn report_record(facts: &ReportInfo<'_>) -> serde_json::Value {
         metrics["initDurationMs"] = ms(init_us).into();
     }
     let record = json!({"requestId": report.request_id, "metrics": metrics});
-    with(record, &report.status, &facts.spans, facts.trace_id)
+    with(record, &report.status, &info.spans, info.trace_id)
 }
 
 #[cfg(test)]
@@ -403,13 +403,13 @@ mod tests {
 
     #[test]
     fn events_have_the_members_of_the_schema() {
-        let facts = InitInfo {
+        let info = InitInfo {
             initialization_type: "on-demand",
             phase: "init",
         };
         let (function, version) = ("f", "$LATEST");
         let start = rendered(&Record::InitStart {
-            facts,
+            info,
             runtime: Some(&RuntimeVersion::new("python3.13", "arn".to_owned())),
             function,
             version,

@@ -27,10 +27,10 @@ impl Record<'_> {
             Self::InitRuntimeDone { status, .. }
             | Self::RestoreRuntimeDone { status }
             | Self::RuntimeDone { status, .. } => of_status(status, SystemLevel::Debug),
-            Self::InitReport { facts, status, .. } => {
+            Self::InitReport { info, status, .. } => {
                 // A successful on-demand initialization is logged only at the debug level, because
                 // the invocation's report includes its duration too.
-                let is_in_report = facts.initialization_type == "on-demand";
+                let is_in_report = info.initialization_type == "on-demand";
                 let well = if is_in_report {
                     SystemLevel::Debug
                 } else {
@@ -39,7 +39,7 @@ impl Record<'_> {
                 of_status(status, well)
             }
             Self::RestoreReport { status, .. } => of_status(status, SystemLevel::Info),
-            Self::Report(facts) => of_status(&facts.report.status, SystemLevel::Info),
+            Self::Report(info) => of_status(&info.report.status, SystemLevel::Info),
             Self::Extension(extension) => match extension.state {
                 State::InitError | State::ExitError | State::Exited | State::LaunchError => {
                     SystemLevel::Warn
@@ -76,13 +76,13 @@ mod tests {
 
     #[test]
     fn levels_are_those_of_the_table() {
-        let facts = |initialization_type| InitInfo {
+        let info = |initialization_type| InitInfo {
             initialization_type,
             phase: "init",
         };
         let init = |kind, status| {
             shown(&Record::InitReport {
-                facts: facts(kind),
+                info: info(kind),
                 status,
                 duration_us: 1,
             })
@@ -105,8 +105,8 @@ mod tests {
             }))
         };
         let done = |status| {
-            let facts = facts("on-demand");
-            shown(&Record::InitRuntimeDone { facts, status })
+            let info = info("on-demand");
+            shown(&Record::InitRuntimeDone { info, status })
         };
         let (well, badly) = (&EndStatus::Success, &EndStatus::Timeout);
         assert_eq!(

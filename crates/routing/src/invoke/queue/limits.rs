@@ -31,7 +31,7 @@ impl VersionQueue {
         let row = state.row(worker);
         let others = row.started.others.on_report(started, row.started.local);
         if others > 0 {
-            state.terms.scale_out.on_others(others, now);
+            state.settings.scale_out.on_others(others, now);
         }
     }
 
@@ -40,8 +40,8 @@ impl VersionQueue {
     /// all workers that hold permits.
     pub(crate) fn throttle(&self, workers: &[Arc<Worker>], reason: &str, now: MonotonicMs) {
         let mut state = self.state();
-        let pools = Arc::clone(&state.terms.pools);
-        let allowed = workers.iter().filter(|worker| state.terms.allow(worker));
+        let pools = Arc::clone(&state.settings.pools);
+        let allowed = workers.iter().filter(|worker| state.settings.allow(worker));
         let free: u32 = allowed.map(|w| w.tables.permits_free(&pools)).sum();
         let retained = usize::try_from(free).unwrap_or(usize::MAX);
         state.reject_beyond(retained, || InvokeError::Throttled {
@@ -55,7 +55,7 @@ impl VersionQueue {
         let free = slots.map(|slot| slot.free()).fold(0, u32::saturating_add);
         let waiting = u32::try_from(state.tickets.len()).unwrap_or(u32::MAX);
         let spare = free.saturating_sub(waiting);
-        state.terms.quota.on_rejected(spare, now);
+        state.settings.quota.on_rejected(spare, now);
     }
 }
 
@@ -70,11 +70,11 @@ impl State {
     ) -> Option<InvokeError> {
         // Check the pool's spare permits before throttling. This queue knows only a few workers, or
         // none if it is new, and other workers may have free permits.
-        if self.terms.quota.is_refused(now)
+        if self.settings.quota.is_refused(now)
             && self.tickets.len() >= self.permits_free()
-            && !self.terms.quota.take_spare()
+            && !self.settings.quota.take_spare()
         {
-            let reason = self.terms.quota.concurrency_reason().to_owned();
+            let reason = self.settings.quota.concurrency_reason().to_owned();
             return Some(InvokeError::Throttled { reason });
         }
         let ahead = self.tickets.ahead(is_async);
@@ -111,12 +111,12 @@ impl State {
             let error = self.too_many(now);
             self.reject_beyond(retained, || error.clone());
         }
-        if !self.terms.scale_out.allows_start(now) || self.sandboxes_left(now) == 0 {
+        if !self.settings.scale_out.allows_start(now) || self.sandboxes_left(now) == 0 {
             // One invocation may wait for each sandbox that exists or is starting.
-            let usable = self.terms.sandboxes_max.unwrap_or(u32::MAX);
+            let usable = self.settings.sandboxes_max.unwrap_or(u32::MAX);
             let retained =
                 usize::try_from(self.active_sandbox_count().min(usable)).unwrap_or(usize::MAX);
-            let reason = self.terms.quota.concurrency_reason();
+            let reason = self.settings.quota.concurrency_reason();
             self.reject_beyond(retained, || InvokeError::Limited {
                 limit: GatewayLimit::Scaling,
                 reason,
@@ -134,19 +134,19 @@ impl State {
     /// Returns the rows of the workers with sandboxes that the version can use.
     pub(super) fn usable(&self) -> impl Iterator<Item = &WorkerRow> {
         let rows = self.rows.values();
-        rows.filter(move |row| row.worker.tables.is_trusted() && self.terms.allow(&row.worker))
+        rows.filter(move |row| row.worker.tables.is_trusted() && self.settings.allow(&row.worker))
     }
 
     /// Returns how many more sandboxes may be started before the version reaches its maximum.
     /// Sandboxes that the version cannot use do not count towards the maximum. Nor do idle
     /// sandboxes without a free permit, and starts on stalled disks.
     pub(super) fn sandboxes_left(&self, now: MonotonicMs) -> u32 {
-        let Some(max) = self.terms.sandboxes_max else {
+        let Some(max) = self.settings.sandboxes_max else {
             return u32::MAX;
         };
         let stalled = self.stalled(now);
         self.usable().fold(max, |left, row| {
-            let has_permits = row.worker.tables.permits_free(&self.terms.pools) > 0;
+            let has_permits = row.worker.tables.permits_free(&self.settings.pools) > 0;
             let idle = if has_permits { row.idle() } else { 0 };
             let is_stalled = stalled.contains(&row.worker.id);
             let starting = if is_stalled {
@@ -161,7 +161,7 @@ impl State {
     /// Whether the number of busy sandboxes has reached the version's maximum. Extra sandboxes that
     /// were started before the maximum was set then stay idle.
     pub(super) fn is_at_maximum(&self) -> bool {
-        let Some(max) = self.terms.sandboxes_max else {
+        let Some(max) = self.settings.sandboxes_max else {
             return false;
         };
         let busy = self.usable().map(|row| row.busy);
@@ -169,7 +169,7 @@ impl State {
     }
 
     fn permits_free(&self) -> usize {
-        let pools = &self.terms.pools;
+        let pools = &self.settings.pools;
         let free = self
             .rows
             .values()

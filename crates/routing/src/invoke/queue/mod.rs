@@ -6,9 +6,9 @@
 pub(crate) mod counts;
 mod limits;
 mod row;
+mod settings;
 mod slot;
 mod starts;
-mod terms;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -25,8 +25,8 @@ use tokio::sync::{Notify, oneshot};
 
 pub(crate) use self::row::FreeSandboxes;
 use self::row::WorkerRow;
+pub(crate) use self::settings::VersionSettings;
 pub(crate) use self::slot::SandboxSlot;
-pub(crate) use self::terms::VersionSettings;
 use super::InvokeError;
 use super::holders::CandidateQuery;
 use super::worker::Worker;
@@ -75,7 +75,7 @@ struct State {
     rows: BTreeMap<NodeId, WorkerRow>,
     ranking: WorkerRanking,
     permit_wait: PermitWait,
-    terms: VersionSettings,
+    settings: VersionSettings,
     /// Whether a task is managing the waiting invocations.
     has_task: bool,
     /// The time since which no sandbox can be added for the waiting invocations, because the memory
@@ -143,7 +143,7 @@ pub(crate) struct QueuePlan {
 pub(crate) struct PermitRequest {
     pub(crate) pool: Arc<PoolKey>,
     /// The placement constraint of the version: the permits must go to workers that satisfy it.
-    pub(crate) place: Option<Arc<WorkerPlacement>>,
+    pub(crate) placement: Option<Arc<WorkerPlacement>>,
     pub(crate) wanted: u32,
     /// The memory of one sandbox.
     pub(crate) memory_mib: u32,
@@ -171,12 +171,12 @@ pub(crate) struct VersionQueue {
 
 impl VersionQueue {
     pub(crate) fn new(key: VersionKey) -> Self {
-        let terms = VersionSettings {
+        let settings = VersionSettings {
             pools: Arc::new(Pools {
                 provisioned: None,
                 on_demand: PoolKey::unreserved(&key.account),
             }),
-            place: None,
+            placement: None,
             memory_mib: MEMORY_DEFAULT_MIB,
             sandboxes_max: None,
             quota: Arc::default(),
@@ -194,7 +194,7 @@ impl VersionQueue {
                 rows: BTreeMap::new(),
                 ranking,
                 permit_wait: PermitWait::default(),
-                terms,
+                settings,
                 has_task: false,
                 saturated: None,
                 unplaceable: None,
@@ -213,15 +213,15 @@ impl VersionQueue {
     /// queue, or the front for an invocation that has waited before.
     pub(crate) fn acquire(
         self: &Arc<Self>,
-        terms: &VersionSettings,
+        settings: &VersionSettings,
         arrival: Arrival,
         deadline: MonotonicMs,
         now: MonotonicMs,
         draws: [u64; 2],
     ) -> AcquireResult {
         let mut state = self.state();
-        if !Arc::ptr_eq(&state.terms.pools, &terms.pools) {
-            state.terms = terms.clone();
+        if !Arc::ptr_eq(&state.settings.pools, &settings.pools) {
+            state.settings = settings.clone();
         }
         let Arrival {
             is_retry: again,
@@ -363,7 +363,7 @@ impl VersionQueue {
             StartRejection::NotRunnable(_) => NOT_RUNNABLE_PAUSE_MS,
         };
         row.feedback.last_rejection = Some((why, now.plus(pause)));
-        state.terms.scale_out.on_not_started(not_started);
+        state.settings.scale_out.on_not_started(not_started);
         drop(state);
         self.changed.notify_one();
         is_doubtful
@@ -393,7 +393,7 @@ impl VersionQueue {
         let rejected = state.rows.values().filter(|row| row.has_rejected(now));
         CandidateQuery {
             ranking: state.ranking,
-            terms: state.terms.clone(),
+            settings: state.settings.clone(),
             waiting: state.tickets.len(),
             rejected: rejected.map(|row| row.worker.id).collect(),
         }
@@ -448,17 +448,17 @@ impl VersionQueue {
 
     /// Returns those of the workers on which the version may run.
     pub(crate) fn allowed(&self, workers: Arc<Vec<Arc<Worker>>>) -> Arc<Vec<Arc<Worker>>> {
-        let terms = self.state().terms.clone();
-        if workers.iter().all(|worker| terms.allow(worker)) {
+        let settings = self.state().settings.clone();
+        if workers.iter().all(|worker| settings.allow(worker)) {
             return workers;
         }
-        let allowed = workers.iter().filter(|worker| terms.allow(worker));
+        let allowed = workers.iter().filter(|worker| settings.allow(worker));
         Arc::new(allowed.cloned().collect())
     }
 
     /// Returns the pools that the version's invocations draw from.
     pub(crate) fn pools(&self) -> Arc<Pools> {
-        Arc::clone(&self.state().terms.pools)
+        Arc::clone(&self.state().settings.pools)
     }
 
     /// Rejects all waiting invocations.
@@ -566,6 +566,7 @@ impl State {
             match waiter.send(Ok(slot)) {
                 Ok(()) => return true,
                 Err(Ok(back)) => slot = back,
+                // Harmless: the value that comes back is the slot that was sent, never an error.
                 Err(Err(_)) => return false,
             }
         }

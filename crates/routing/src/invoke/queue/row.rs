@@ -187,10 +187,10 @@ impl WorkerRow {
     /// sandboxes is excluded, because they are not evicted for another sandbox of the same version.
     pub(super) fn start_candidate(
         &self,
-        terms: &VersionSettings,
+        settings: &VersionSettings,
         now: MonotonicMs,
     ) -> StartCandidate {
-        let charge_mib = self.feedback.charge_mib.unwrap_or(terms.memory_mib);
+        let charge_mib = self.feedback.charge_mib.unwrap_or(settings.memory_mib);
         let mut capacity = self.worker.tables.start_capacity();
         let own_idle = u64::from(self.reported) * u64::from(charge_mib);
         capacity.idle_memory_mib = capacity.idle_memory_mib.saturating_sub(own_idle);
@@ -200,7 +200,7 @@ impl WorkerRow {
             charge_mib,
             rejected_until: self.capacity_rejection(now),
             has_saturated_cpus: self.worker.tables.saturated_cpus() > 0,
-            permits: self.spare_permits(&terms.pools),
+            permits: self.spare_permits(&settings.pools),
             sandboxes: self.sandboxes(),
             starting: self.starting,
             requested: self.requested.starts,

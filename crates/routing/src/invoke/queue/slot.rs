@@ -88,7 +88,7 @@ impl State {
             return None;
         }
         let serves_soon = self.serves_soon(now);
-        let pools = Arc::clone(&self.terms.pools);
+        let pools = Arc::clone(&self.settings.pools);
         let (mut candidates, mut doubtful) = (Vec::new(), Vec::new());
         for row in self.rows_from_random_offset(draws[0]) {
             let is_open = row.idle() > 0 && row.worker.tables.is_connected();
@@ -96,7 +96,7 @@ impl State {
             if serves_soon && !may_run_more(row.busy, cpus, self.traffic.burst.base_run_us()) {
                 continue;
             }
-            if !is_open || tried.contains(&row.worker.id) || !self.terms.allow(&row.worker) {
+            if !is_open || tried.contains(&row.worker.id) || !self.settings.allow(&row.worker) {
                 continue;
             }
             let mut candidate = row.candidate(&pools, now);

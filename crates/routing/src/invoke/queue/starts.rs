@@ -21,13 +21,13 @@ impl State {
     /// workers is connected, and records since when that is so. `workers` are those on which the
     /// version may run.
     pub(super) fn lacking(&mut self, workers: &[Arc<Worker>], now: MonotonicMs) -> Option<String> {
-        let place = self
-            .terms
-            .place
+        let placement = self
+            .settings
+            .placement
             .as_ref()
-            .filter(|place| place.is_constrained());
-        let place = place.filter(|_| !workers.iter().any(|w| w.tables.is_connected()));
-        let lacking = place.map(|place| place.no_workers_message());
+            .filter(|placement| placement.is_constrained());
+        let placement = placement.filter(|_| !workers.iter().any(|w| w.tables.is_connected()));
+        let lacking = placement.map(|placement| placement.no_workers_message());
         match lacking {
             Some(_) => _ = self.unplaceable.get_or_insert(now),
             None => self.unplaceable = None,
@@ -67,10 +67,10 @@ impl State {
 
     /// Returns the requests to workers and to the leader for the waiting invocations.
     pub(super) fn plan_starts(&mut self, now: MonotonicMs) -> QueuePlan {
-        let pools = Arc::clone(&self.terms.pools);
+        let pools = Arc::clone(&self.settings.pools);
         for row in self.rows.values_mut() {
             if now.since(row.requested.at) >= START_REQUEST_TTL_MS {
-                self.terms
+                self.settings
                     .scale_out
                     .on_not_started(row.forget_requested_starts());
             }
@@ -150,7 +150,7 @@ impl State {
         tables.is_reported()
             && tables.accepts_work()
             && row.may_start(now)
-            && self.terms.allow(&row.worker)
+            && self.settings.allow(&row.worker)
     }
 
     /// Returns the workers that should get no new sandboxes, because their CPUs may be saturated
@@ -206,7 +206,7 @@ impl State {
             count > 0 && self.may_ask(row, now) && !left_out.contains(&row.worker.id)
         });
         let mut candidates: Vec<_> = rows
-            .map(|row| row.start_candidate(&self.terms, now))
+            .map(|row| row.start_candidate(&self.settings, now))
             .collect();
         candidates.sort_by_key(|candidate| Reverse(self.ranking.weight(candidate.worker)));
         let placement = place(candidates, count, self.permit_wait.may_wait(now));
@@ -217,15 +217,15 @@ impl State {
     /// Records a start as requested, and deducts it from the worker's capacity. Returns `None` if
     /// the function may not scale out any faster.
     fn request_start(&mut self, id: NodeId, now: MonotonicMs) -> Option<Arc<Worker>> {
-        if !self.terms.scale_out.allows_start(now) {
+        if !self.settings.scale_out.allows_start(now) {
             return None;
         }
         let row = self.rows.get_mut(&id)?;
         row.requested.starts += 1;
         row.requested.at = now;
         row.started.local += 1;
-        self.terms.scale_out.on_requested(now);
-        let charge_mib = row.feedback.charge_mib.unwrap_or(self.terms.memory_mib);
+        self.settings.scale_out.on_requested(now);
+        let charge_mib = row.feedback.charge_mib.unwrap_or(self.settings.memory_mib);
         row.worker.tables.on_start_requested(charge_mib);
         Some(Arc::clone(&row.worker))
     }
@@ -241,7 +241,7 @@ impl State {
         unplaced: u32,
         now: MonotonicMs,
     ) -> Option<PermitRequest> {
-        let pools = &self.terms.pools;
+        let pools = &self.settings.pools;
         // A stalled disk matters only for starts, so a worker with a free sandbox does not count as
         // stalled.
         let is_stalled = |row: &WorkerRow| row.idle() == 0 && stalled.contains(&row.worker.id);
@@ -250,7 +250,7 @@ impl State {
         let reachable = || {
             self.rows
                 .values()
-                .filter(|row| row.worker.tables.is_connected() && self.terms.allow(&row.worker))
+                .filter(|row| row.worker.tables.is_connected() && self.settings.allow(&row.worker))
         };
         let is_open = |row: &&WorkerRow| row.idle() > 0 && row.worker.tables.accepts_work();
         let free = || reachable().filter(is_open).filter(lacks);
@@ -289,9 +289,9 @@ impl State {
         };
         Some(PermitRequest {
             pool: Arc::new(pools.on_demand.clone()),
-            place: self.terms.place.clone(),
+            placement: self.settings.placement.clone(),
             wanted,
-            memory_mib: self.terms.memory_mib,
+            memory_mib: self.settings.memory_mib,
             rejected_by: ids(&rejected),
             ejected: ids(&ejected),
             preferred,

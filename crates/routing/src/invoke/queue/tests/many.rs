@@ -10,7 +10,7 @@ fn of_many_workers_some_are_looked_at_beginning_anywhere() {
         queue.on_report(worker, free(1, 0), [0, 0], NOW);
     }
     let picked = |first: u64| match queue.acquire(
-        &terms(),
+        &settings(),
         Arrival::default(),
         LATER,
         NOW,

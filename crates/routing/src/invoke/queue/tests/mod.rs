@@ -23,7 +23,7 @@ const RETRY: Arrival = Arrival {
     is_async: false,
 };
 
-fn terms() -> VersionSettings {
+fn settings() -> VersionSettings {
     VersionSettings {
         pools: Arc::new(Pools {
             provisioned: None,
@@ -33,7 +33,7 @@ fn terms() -> VersionSettings {
                 provisioned: None,
             },
         }),
-        place: None,
+        placement: None,
         memory_mib: 128,
         sandboxes_max: None,
         quota: Arc::default(),
@@ -66,7 +66,7 @@ fn labelled(id: u64, permits: u32, memory: u64, labels: &[&str]) -> Arc<Worker> 
         idle_memory_mib: 0,
         start_budget: 8,
         draining: false,
-        pools: vec![(terms().pools.on_demand.clone(), permits, 0)],
+        pools: vec![(settings().pools.on_demand.clone(), permits, 0)],
         complete: true,
     });
     worker
@@ -79,7 +79,7 @@ fn free(idle: u32, received: u64) -> FreeSandboxes {
 }
 
 fn wait(queue: &Arc<VersionQueue>) -> (Ticket, Receiver) {
-    match queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]) {
+    match queue.acquire(&settings(), Arrival::default(), LATER, NOW, [0, 0]) {
         Waiting { ticket, slot, .. } => (ticket, slot),
         other => panic!("{other:?}"),
     }
@@ -109,7 +109,7 @@ fn requests_bind_late_to_the_first_sandbox_in_order() {
     queue.on_completed(&a, free(1, 1), NOW);
     assert_eq!(bound(&mut third), Some(Ok(1)));
     queue.on_completed(&a, free(1, 2), NOW);
-    let next = queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]);
+    let next = queue.acquire(&settings(), Arrival::default(), LATER, NOW, [0, 0]);
     assert!(matches!(next, AcquireResult::Slot(slot) if slot.worker.id.0 == 1));
 }
 
@@ -190,21 +190,21 @@ fn rejected_starts_go_elsewhere_and_an_unrunnable_version_is_said() {
 
 #[test]
 fn a_version_with_a_provider_runs_on_its_workers_or_is_rejected_soon() {
-    let place = WorkerPlacement {
+    let placement = WorkerPlacement {
         provider: "arn:p".into(),
         selector: Selector {
             labels: [("gpu".into(), "yes".into())].into(),
             ..Selector::default()
         },
     };
-    let terms = VersionSettings {
-        place: Some(Arc::new(place)),
-        ..terms()
+    let settings = VersionSettings {
+        placement: Some(Arc::new(placement)),
+        ..settings()
     };
     let (queue, a) = (queue(), worker(1, 9, 8_192));
     let b = labelled(2, 9, 1_024, &["gpu"]);
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
-    let Waiting { mut slot, .. } = queue.acquire(&terms, Arrival::default(), LATER, NOW, [0, 0])
+    let Waiting { mut slot, .. } = queue.acquire(&settings, Arrival::default(), LATER, NOW, [0, 0])
     else {
         panic!("a free sandbox elsewhere is none for it");
     };
@@ -225,15 +225,15 @@ fn a_version_with_a_provider_runs_on_its_workers_or_is_rejected_soon() {
 
 #[test]
 fn a_version_has_no_more_sandboxes_than_it_may() {
-    let terms = VersionSettings {
+    let settings = VersionSettings {
         sandboxes_max: Some(2),
-        ..terms()
+        ..settings()
     };
     let (queue, a) = (queue(), worker(1, 9, 8_192));
     queue.on_report(&a, free(0, 0), [0, 1], NOW);
     let mut waiting: Vec<_> = (0..4)
         .map(
-            |_| match queue.acquire(&terms, Arrival::default(), LATER, NOW, [0, 0]) {
+            |_| match queue.acquire(&settings, Arrival::default(), LATER, NOW, [0, 0]) {
                 Waiting { slot, .. } => slot,
                 _ => panic!("none is free"),
             },
@@ -249,13 +249,13 @@ fn a_version_has_no_more_sandboxes_than_it_may() {
 
 #[test]
 fn a_version_that_may_have_none_is_rejected_at_once_whatever_is_left_of_it() {
-    let terms = VersionSettings {
+    let settings = VersionSettings {
         sandboxes_max: Some(0),
-        ..terms()
+        ..settings()
     };
     let (queue, a) = (queue(), worker(1, 9, 8_192));
     queue.on_report(&a, free(2, 0), [0, 0], NOW);
-    let Waiting { mut slot, .. } = queue.acquire(&terms, Arrival::default(), LATER, NOW, [0, 0])
+    let Waiting { mut slot, .. } = queue.acquire(&settings, Arrival::default(), LATER, NOW, [0, 0])
     else {
         panic!("what is idle is not used any more");
     };
@@ -274,7 +274,7 @@ fn a_synchronous_call_passes_waiting_events() {
         is_retry: false,
         is_async: true,
     };
-    let acquire = |_| queue.acquire(&terms(), event, LATER, NOW, [0, 0]);
+    let acquire = |_| queue.acquire(&settings(), event, LATER, NOW, [0, 0]);
     let _events: Vec<_> = (0..QUEUE_PER_FUNCTION).map(acquire).collect();
     let is_async = || queue.plan(&workers, &workers, NOW).unwrap().is_async;
     assert!(is_async());
@@ -292,7 +292,7 @@ fn waiting_has_an_end_and_a_limit() {
     assert!(queue.plan(&[], &[], LATER).is_none());
     assert_eq!(bound(&mut first.1), Some(Err(InvokeError::WaitedTooLong)));
     let _waiting: Vec<_> = (0..QUEUE_PER_FUNCTION).map(|_| wait(&queue)).collect();
-    let acquire = queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]);
+    let acquire = queue.acquire(&settings(), Arrival::default(), LATER, NOW, [0, 0]);
     assert!(matches!(
         acquire,
         AcquireResult::Refused(InvokeError::Limited { .. })
@@ -306,7 +306,7 @@ fn a_lost_worker_is_not_chosen() {
     a.tables.set_connected(false, NOW);
     queue.forget(a.id);
     assert!(matches!(
-        queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]),
+        queue.acquire(&settings(), Arrival::default(), LATER, NOW, [0, 0]),
         Waiting { .. }
     ));
 }
@@ -327,10 +327,10 @@ fn the_counts_of_a_lost_link_do_not_hide_sandboxes_on_the_next() {
 #[test]
 fn tables_that_lag_do_not_throttle_and_the_workers_word_does() {
     let (queue, a) = (queue(), worker(1, 1, 8_192));
-    let pool = a.tables.pool(&terms().pools.on_demand).unwrap();
+    let pool = a.tables.pool(&settings().pools.on_demand).unwrap();
     pool.on_sent();
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
-    let acquire = || queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]);
+    let acquire = || queue.acquire(&settings(), Arrival::default(), LATER, NOW, [0, 0]);
     let AcquireResult::Slot(slot) = acquire() else {
         panic!("tried once")
     };
@@ -352,7 +352,7 @@ fn tables_that_lag_do_not_throttle_and_the_workers_word_does() {
 fn sandboxes_that_invokes_are_on_their_way_to_are_not_promised_again() {
     let (queue, a) = (queue(), worker(1, 9, 8_192));
     queue.on_report(&a, free(2, 0), [0, 0], NOW);
-    let acquire = || queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]);
+    let acquire = || queue.acquire(&settings(), Arrival::default(), LATER, NOW, [0, 0]);
     let used = |acquire: AcquireResult| match acquire {
         AcquireResult::Slot(slot) => slot.mark_used(),
         other => panic!("{other:?}"),
@@ -375,9 +375,9 @@ fn sandboxes_that_invokes_are_on_their_way_to_are_not_promised_again() {
 fn a_promise_that_is_not_used_is_taken_back() {
     let (queue, a) = (queue(), worker(1, 9, 8_192));
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
-    drop(queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]));
+    drop(queue.acquire(&settings(), Arrival::default(), LATER, NOW, [0, 0]));
     assert!(matches!(
-        queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]),
+        queue.acquire(&settings(), Arrival::default(), LATER, NOW, [0, 0]),
         AcquireResult::Slot(_)
     ));
 }
@@ -388,7 +388,7 @@ fn a_promise_that_is_not_used_is_taken_back() {
 fn one_that_waits_again_is_served_first() {
     let (queue, a) = (queue(), worker(1, 10, 4_096));
     let (_, mut waiting) = wait(&queue);
-    let Waiting { mut slot, .. } = queue.acquire(&terms(), RETRY, LATER, NOW, [0, 0]) else {
+    let Waiting { mut slot, .. } = queue.acquire(&settings(), RETRY, LATER, NOW, [0, 0]) else {
         panic!("nothing is free");
     };
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
@@ -400,8 +400,8 @@ fn one_that_waits_again_is_served_first() {
 
 #[test]
 fn no_request_waits_after_the_leader_rejected() {
-    let (queue, a, terms) = (queue(), worker(1, 1, 8_192), terms());
-    let acquire = |now| queue.acquire(&terms, Arrival::default(), LATER, now, [0, 0]);
+    let (queue, a, settings) = (queue(), worker(1, 1, 8_192), settings());
+    let acquire = |now| queue.acquire(&settings, Arrival::default(), LATER, now, [0, 0]);
     let first = acquire(NOW);
     queue.plan(from_ref(&a), from_ref(&a), NOW);
     queue.throttle(from_ref(&a), "Reason", NOW);
@@ -417,9 +417,9 @@ fn no_request_waits_after_the_leader_rejected() {
 
 #[test]
 fn only_so_many_wait_for_memory_that_is_at_work() {
-    let (queue, a, terms) = (queue(), worker(1, 1_000, 256), terms());
+    let (queue, a, settings) = (queue(), worker(1, 1_000, 256), settings());
     let workers = [Arc::clone(&a)];
-    let acquire = |now| queue.acquire(&terms, Arrival::default(), LATER, now, [0, 0]);
+    let acquire = |now| queue.acquire(&settings, Arrival::default(), LATER, now, [0, 0]);
     let waiting: Vec<_> = (0..10).map(|_| acquire(NOW)).collect();
     assert_eq!(queue.plan(&workers, &workers, NOW).unwrap().starts[0].1, 2);
     queue.on_report(&a, free(0, 0), [0, 2], NOW);
@@ -450,7 +450,7 @@ fn only_so_many_wait_for_memory_that_is_at_work() {
 
 #[test]
 fn no_more_sandboxes_are_asked_for_than_a_function_may_add() {
-    let (queue, a, terms) = (queue(), worker(1, 10_000, 1 << 30), terms());
+    let (queue, a, settings) = (queue(), worker(1, 10_000, 1 << 30), settings());
     a.tables.on_report(WorkerLoadReport {
         free_memory_mib: 1 << 30,
         idle_memory_mib: 0,
@@ -459,9 +459,9 @@ fn no_more_sandboxes_are_asked_for_than_a_function_may_add() {
         pools: Vec::new(),
         complete: false,
     });
-    terms.scale_out.on_others(700, NOW);
+    settings.scale_out.on_others(700, NOW);
     let _waiting: Vec<_> = (0..400)
-        .map(|_| queue.acquire(&terms, Arrival::default(), LATER, NOW, [0, 0]))
+        .map(|_| queue.acquire(&settings, Arrival::default(), LATER, NOW, [0, 0]))
         .collect();
     let plan = queue
         .plan(&[Arc::clone(&a)], &[Arc::clone(&a)], NOW)
@@ -477,7 +477,7 @@ fn no_more_sandboxes_are_asked_for_than_a_function_may_add() {
     queue.on_sandboxes_started(&a, 305, NOW);
     let later = NOW.plus(100);
     let _more: Vec<_> = (0..50)
-        .map(|_| queue.acquire(&terms, Arrival::default(), LATER, later, [0, 0]))
+        .map(|_| queue.acquire(&settings, Arrival::default(), LATER, later, [0, 0]))
         .collect();
     let plan = queue.plan(&[], from_ref(&a), later).unwrap();
     assert_eq!(plan.starts[0].1, 5);
@@ -499,7 +499,7 @@ fn sandboxes_between_two_invocations_are_no_room_for_more_of_the_same() {
     queue.on_report(&a, free(2, 0), [0, 0], NOW);
     assert_eq!(queue.waiting(), 1);
     let evictable_mib = || {
-        let candidate = queue.state().rows[&a.id].start_candidate(&terms(), NOW);
+        let candidate = queue.state().rows[&a.id].start_candidate(&settings(), NOW);
         candidate.capacity.idle_memory_mib
     };
     assert_eq!(evictable_mib(), 0);
@@ -518,7 +518,7 @@ fn sandboxes_between_two_invocations_are_no_room_for_more_of_the_same() {
 /// invocations until its queue is empty, and an abandoned entry made it spin until that entry's
 /// deadline.
 #[test]
-fn a_caller_that_left_without_a_word_leaves_no_place_behind() {
+fn a_caller_that_disconnects_leaves_no_ticket_behind() {
     let queue = queue();
     let (_, receiver) = wait(&queue);
     assert!(queue.plan(&[], &[], NOW).is_some());

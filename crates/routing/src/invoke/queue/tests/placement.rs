@@ -21,7 +21,7 @@ fn a_full_worker_is_used_only_if_an_empty_one_gets_no_permit() {
         assert!(plan.starts.is_empty());
         assert_eq!(plan.need.unwrap().preferred, [NodeId(2)]);
         match leader {
-            "grants" => workers[1].tables.on_granted(&terms().pools.on_demand),
+            "grants" => workers[1].tables.on_granted(&settings().pools.on_demand),
             "denies" => queue.on_preference_denied(NOW),
             _ => assert!(starts(&queue, &workers, NOW.plus(after_ms - 1)).is_empty()),
         }
@@ -55,7 +55,7 @@ fn the_only_permit_follows_a_rejection_to_a_worker_that_reports_no_memory() {
         (vec![NodeId(2)], vec![NodeId(1)])
     );
     assert_eq!(queue.state().saturated, None);
-    workers[1].tables.on_granted(&terms().pools.on_demand);
+    workers[1].tables.on_granted(&settings().pools.on_demand);
     assert_eq!(starts(&queue, &workers, NOW.plus(1_000)), [2]);
 }
 

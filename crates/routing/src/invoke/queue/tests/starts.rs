@@ -10,7 +10,8 @@ use super::*;
 fn a_start_that_a_report_shows_is_not_awaited_any_more() {
     let (queue, a) = (queue(), worker(1, 10, 8_192));
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
-    let AcquireResult::Slot(slot) = queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0])
+    let AcquireResult::Slot(slot) =
+        queue.acquire(&settings(), Arrival::default(), LATER, NOW, [0, 0])
     else {
         panic!("one is free");
     };
@@ -29,7 +30,7 @@ fn a_start_that_a_report_shows_is_not_awaited_any_more() {
 fn a_sandbox_that_an_invoke_is_on_its_way_to_counts_once() {
     let (queue, a) = (queue(), worker(1, 10, 8_192));
     queue.on_report(&a, free(2, 0), [0, 0], NOW);
-    let slot = queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]);
+    let slot = queue.acquire(&settings(), Arrival::default(), LATER, NOW, [0, 0]);
     let counts = || {
         let state = queue.state();
         let row = &state.rows[&a.id];
@@ -44,22 +45,22 @@ fn a_sandbox_that_an_invoke_is_on_its_way_to_counts_once() {
 
 #[test]
 fn starts_that_a_worker_rejected_or_lost_are_no_part_of_the_rate() {
-    let (queue, a, terms) = (queue(), worker(1, 10, 8_192), terms());
-    terms.scale_out.on_others(999, NOW);
-    let _waiting = queue.acquire(&terms, Arrival::default(), LATER, NOW, [0, 0]);
+    let (queue, a, settings) = (queue(), worker(1, 10, 8_192), settings());
+    settings.scale_out.on_others(999, NOW);
+    let _waiting = queue.acquire(&settings, Arrival::default(), LATER, NOW, [0, 0]);
     let workers = [Arc::clone(&a)];
     let starts = |now| queue.plan(&workers, &workers, now).unwrap().starts.len();
     assert_eq!(starts(NOW), 1);
-    assert!(!terms.scale_out.allows_start(NOW));
+    assert!(!settings.scale_out.allows_start(NOW));
     queue.on_start_rejected(&a, StartRejection::NoMemory, NOW);
-    assert!(terms.scale_out.allows_start(NOW));
+    assert!(settings.scale_out.allows_start(NOW));
     let later = NOW.plus(NO_MEMORY_PAUSE_MS);
     assert_eq!(starts(later), 1);
     // A start that never appeared in a report is not charged twice to the rate limit when it is
     // requested again. The limit allows 125 starts by then, and other gateways use them all.
     let lost = later.plus(START_REQUEST_TTL_MS);
-    terms.scale_out.on_others(125, lost);
-    assert!(!terms.scale_out.allows_start(lost));
+    settings.scale_out.on_others(125, lost);
+    assert!(!settings.scale_out.allows_start(lost));
     assert_eq!(starts(lost), 1);
 }
 
@@ -68,13 +69,13 @@ fn starts_that_a_worker_rejected_or_lost_are_no_part_of_the_rate() {
 #[test]
 fn a_sandbox_without_a_known_permit_is_not_tried_while_the_leader_is_asked() {
     let (queue, a) = (queue(), worker(1, 1, 8_192));
-    let pool = a.tables.pool(&terms().pools.on_demand).unwrap();
+    let pool = a.tables.pool(&settings().pools.on_demand).unwrap();
     pool.on_sent();
     let (_, mut waiting) = wait(&queue);
     queue.requesting.store(true, Ordering::Release);
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
     assert_eq!(bound(&mut waiting), None);
-    let again = queue.acquire(&terms(), RETRY, LATER, NOW, [0, 0]);
+    let again = queue.acquire(&settings(), RETRY, LATER, NOW, [0, 0]);
     assert!(matches!(again, AcquireResult::Waiting { .. }));
     drop(again);
     pool.on_completed();
@@ -106,7 +107,7 @@ fn one_that_waits_again_is_the_last_to_be_rejected() {
     let (queue, a) = (queue(), worker(1, 1, 8_192));
     let (_, mut waiting) = wait(&queue);
     let AcquireResult::Waiting { mut slot, .. } =
-        queue.acquire(&terms(), RETRY, LATER, NOW, [0, 0])
+        queue.acquire(&settings(), RETRY, LATER, NOW, [0, 0])
     else {
         panic!("nothing is free");
     };
@@ -122,9 +123,10 @@ fn one_that_waits_again_is_the_last_to_be_rejected() {
 /// as in all queues.
 #[test]
 fn a_new_queue_waits_for_spare_permits_after_a_rejection() {
-    let (busy, new, a, terms) = (queue(), queue(), worker(1, 3, 8_192), terms());
-    let acquire =
-        |queue: &Arc<VersionQueue>| queue.acquire(&terms, Arrival::default(), LATER, NOW, [0, 0]);
+    let (busy, new, a, settings) = (queue(), queue(), worker(1, 3, 8_192), settings());
+    let acquire = |queue: &Arc<VersionQueue>| {
+        queue.acquire(&settings, Arrival::default(), LATER, NOW, [0, 0])
+    };
     let first = acquire(&busy);
     busy.throttle(&[a], "Reason", NOW);
     let others: Vec<_> = (0..3).map(|_| acquire(&new)).collect();
@@ -142,13 +144,13 @@ fn a_new_queue_waits_for_spare_permits_after_a_rejection() {
 /// busy on a worker that does not keep up.
 #[test]
 fn sandboxes_that_are_of_no_use_leave_room_for_one_that_is() {
-    let terms = VersionSettings {
+    let settings = VersionSettings {
         sandboxes_max: Some(1),
-        ..terms()
+        ..settings()
     };
     let (queue, a, b) = (queue(), worker(1, 0, 8_192), worker(2, 9, 8_192));
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
-    let waiting = queue.acquire(&terms, Arrival::default(), LATER, NOW, [0, 0]);
+    let waiting = queue.acquire(&settings, Arrival::default(), LATER, NOW, [0, 0]);
     let AcquireResult::Waiting { mut slot, .. } = waiting else {
         panic!("no permit is there");
     };
@@ -188,13 +190,13 @@ fn starts_go_to_another_worker_while_a_disk_stalls() {
 /// The version may have one sandbox, and has one permit.
 #[test]
 fn where_the_disk_stalls_permits_of_starts_may_move_and_a_free_sandbox_is_used() {
-    let terms = VersionSettings {
+    let settings = VersionSettings {
         sandboxes_max: Some(1),
-        ..terms()
+        ..settings()
     };
     let (queue, a, b) = (queue(), worker(1, 1, 8_192), worker(2, 0, 8_192));
     let AcquireResult::Waiting { mut slot, .. } =
-        queue.acquire(&terms, Arrival::default(), LATER, NOW, [0, 0])
+        queue.acquire(&settings, Arrival::default(), LATER, NOW, [0, 0])
     else {
         panic!("nothing is free");
     };
@@ -316,7 +318,7 @@ fn busy(worker: &Arc<Worker>) -> (Arc<VersionQueue>, Vec<(Ticket, Receiver)>) {
     let queue = queue();
     for sent in 0..600 {
         queue.on_report(worker, free(1, sent), [0, 7], NOW);
-        match queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]) {
+        match queue.acquire(&settings(), Arrival::default(), LATER, NOW, [0, 0]) {
             AcquireResult::Slot(slot) => slot.mark_used(),
             other => panic!("{other:?}"),
         }
@@ -393,7 +395,7 @@ fn the_speed_of_a_burst_is_known_as_soon_as_invocations_end() {
         a.tables.set_saturated_cpus(2);
         for sent in 0..completed {
             queue.on_report(&a, free(1, sent), [0, 7], NOW);
-            match queue.acquire(&terms(), Arrival::default(), LATER, NOW, [0, 0]) {
+            match queue.acquire(&settings(), Arrival::default(), LATER, NOW, [0, 0]) {
                 AcquireResult::Slot(slot) => slot.mark_used(),
                 other => panic!("{other:?}"),
             }

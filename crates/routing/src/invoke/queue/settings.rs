@@ -15,7 +15,7 @@ pub(crate) struct VersionSettings {
     /// The pools that the version's invocations draw from.
     pub(crate) pools: Arc<Pools>,
     /// The workers on which the version may run.
-    pub(crate) place: Option<Arc<WorkerPlacement>>,
+    pub(crate) placement: Option<Arc<WorkerPlacement>>,
     /// Memory of a sandbox, MB.
     pub(crate) memory_mib: u32,
     /// The maximum number of sandboxes, if there is one.
@@ -29,6 +29,6 @@ pub(crate) struct VersionSettings {
 impl VersionSettings {
     /// Whether the version may run on the worker.
     pub(crate) fn allow(&self, worker: &Worker) -> bool {
-        WorkerPlacement::allows(self.place.as_deref(), &worker.labels)
+        WorkerPlacement::allows(self.placement.as_deref(), &worker.labels)
     }
 }
