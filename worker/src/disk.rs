@@ -98,7 +98,7 @@ impl Engine {
         self.shared.changes.next();
         self.shared.changes.notify_urgent();
         if stalls {
-            warn!("the disk stalls; other workers get the cold starts");
+            warn!("the disk is not responding; cold starts go to other workers");
         } else {
             info!("the disk works again");
         }

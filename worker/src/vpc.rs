@@ -182,7 +182,7 @@ impl VpcInterfaces {
         };
         let opened = tokio::time::timeout(OPEN_LIMIT, opening).await;
         // Harmless: The timeout is returned as an error.
-        opened.unwrap_or_else(|_| Err(no_response("the time is over")))
+        opened.unwrap_or_else(|_| Err(no_response("the request timed out")))
     }
 
     fn take(&self, key: &VersionKey, config: &VpcConfig) -> Option<AddressLease> {
@@ -282,7 +282,10 @@ impl VpcInterfaces {
                 // The controllers no longer assign this interface to the worker: the operator has
                 // removed the subnet, or has declared this worker dead.
                 None => {
-                    warn!(id, "a network interface was taken from this worker");
+                    warn!(
+                        id,
+                        "a network interface is no longer assigned to this worker"
+                    );
                     self.open.lock().retain(|other| !Arc::ptr_eq(other, &open));
                     agreed.is_exact = false;
                     open.router.disconnect().await
@@ -372,5 +375,7 @@ fn internal(error: impl std::fmt::Display) -> Status {
 }
 
 fn no_response(reason: &str) -> String {
-    format!("the controllers gave no address in its subnet ({reason}). Try again later")
+    format!(
+        "the controllers did not assign an IP address in its subnet ({reason}). Try again later"
+    )
 }

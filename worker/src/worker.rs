@@ -69,7 +69,7 @@ const LAST_RESPONSES: Duration = Duration::from_millis(100);
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// An option is invalid.
-    #[error("the worker's options are wrong")]
+    #[error("the worker's options are not valid")]
     Options(#[source] OptionsError),
     /// The cluster id is invalid.
     #[error("the cluster id is wrong")]
@@ -90,7 +90,7 @@ pub enum StartError {
     #[error("the worker's log store cannot be opened")]
     Logs(#[source] StoreError),
     /// The metric store cannot be opened.
-    #[error("the worker's store of metrics cannot be opened")]
+    #[error("the worker's metrics database cannot be opened")]
     Metrics(#[source] rusqlite::Error),
     /// The incarnation number could not be written to the data directory.
     #[error("the worker's incarnation cannot be written")]
@@ -463,7 +463,7 @@ impl Worker {
             .await
             .is_err()
         {
-            warn!("invocations are stopped: they still ran at the drain deadline");
+            warn!("drain_timeout has passed; the invocations that still run are stopped");
         }
         // The streams are still open, so the responses of invocations that complete now are still
         // sent.

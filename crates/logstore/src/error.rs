@@ -10,7 +10,7 @@ use crate::options::StoreOptionsError;
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The options are not valid.
-    #[error("options of the log store are wrong")]
+    #[error("the options of the log store are not valid")]
     Options(#[source] StoreOptionsError),
     /// The file system returned an error.
     #[error("cannot {operation} {}", path.display())]

@@ -47,7 +47,7 @@ fn entries(folder: &Path) -> Result<Vec<(String, PathBuf, bool)>, StoreError> {
         let entry = entry.map_err(failed("list", folder))?;
         let kind = entry
             .file_type()
-            .map_err(failed("look at", &entry.path()))?;
+            .map_err(failed("inspect", &entry.path()))?;
         // Harmless: The store creates only UTF-8 names.
         if let Ok(name) = entry.file_name().into_string() {
             found.push((name, entry.path(), kind.is_dir()));

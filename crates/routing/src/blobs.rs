@@ -128,16 +128,20 @@ impl BlobClient {
         while let Some(chunk) = chunks.message().await? {
             if (content.len() + chunk.data.len()) as u64 > UNZIPPED_MAX_BYTES {
                 return Err(Status::data_loss(
-                    "the blob is larger than a package can be",
+                    "the blob exceeds the maximum size of a package",
                 ));
             }
             if !taken.grow(chunk.data.len()) {
-                return Err(Status::unavailable("other packages take all memory"));
+                return Err(Status::unavailable(
+                    "the memory for code packages is in use; try again later",
+                ));
             }
             content.extend_from_slice(&chunk.data);
         }
         if <[u8; 32]>::from(sha2::Sha256::digest(&content)) != digest.0 {
-            return Err(Status::data_loss("the blob is not what its digest says"));
+            return Err(Status::data_loss(
+                "the blob's content does not match its digest",
+            ));
         }
         Ok((content.freeze(), taken))
     }

@@ -74,12 +74,12 @@ impl DrainHandle {
         if self.state.send_replace(is_on) != is_on {
             tracing::info!(
                 drain = is_on,
-                "the operator changed the drain of this gateway"
+                "the operator changed this gateway's drain setting"
             );
         }
         if !self.is_ending.load(Relaxed) {
             let reason = if drain {
-                "the operator wants it to drain"
+                "draining at the operator's request"
             } else {
                 "takes requests"
             };

@@ -152,7 +152,7 @@ async fn send_message(
     for request in all {
         let sending = tokio::time::timeout(SILENCE, requests.send(request)).await;
         if !matches!(sending, Ok(Ok(()))) {
-            return Err("the controller takes no requests".to_owned());
+            return Err("the controller does not accept requests".to_owned());
         }
     }
     Ok(())

@@ -66,7 +66,7 @@ impl WorkerPolicy {
             Some("isolated") => true,
             Some(other) => {
                 return Err(format!(
-                    "the tag {NETWORK_TAG} is {other:?}; it may be isolated or default"
+                    "the tag {NETWORK_TAG} is {other:?}; set it to isolated or default"
                 ));
             }
         };

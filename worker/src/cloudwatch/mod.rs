@@ -266,7 +266,7 @@ impl MetricsRecorder {
             Ok(Ok(0)) => {}
             Ok(Ok(rejected)) => warn!(
                 rejected,
-                "there was no capacity for the values of new metrics"
+                "values of new metrics were dropped: the limit on metrics is reached"
             ),
             Ok(Err(error)) => warn!(%error, "metrics of functions are lost"),
             Err(error) => warn!(%error, "metrics of functions are lost"),
@@ -548,8 +548,8 @@ impl Engine {
                 let (store, now_s) = (Arc::clone(&store), self.node_env.clock.unix_ms() / 1_000);
                 match blocking::run(move || store.clean(now_s)).await {
                     Ok(Ok(())) => {}
-                    Ok(Err(error)) => warn!(%error, "old metrics are not deleted"),
-                    Err(error) => warn!(%error, "old metrics are not deleted"),
+                    Ok(Err(error)) => warn!(%error, "expired metrics could not be deleted"),
+                    Err(error) => warn!(%error, "expired metrics could not be deleted"),
                 }
             }
             tokio::select! {

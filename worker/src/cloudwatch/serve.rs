@@ -56,15 +56,15 @@ impl MetricService {
         let done = blocking::run(move || work(&store)).await;
         let done = done.map_err(|error| Status::internal(error.to_string()))?;
         done.map(Some).map_err(|error| {
-            warn!(%error, "the store of metrics failed");
-            Status::unavailable("the store of metrics failed")
+            warn!(%error, "the worker's metrics database failed");
+            Status::unavailable("the worker's metrics database failed")
         })
     }
 }
 
 fn account(text: &str) -> Result<AccountId, Status> {
     let parsed = text.parse();
-    parsed.map_err(|_| Status::invalid_argument("account: 12 digits are needed"))
+    parsed.map_err(|_| Status::invalid_argument("the account id must have 12 digits"))
 }
 
 fn parse<T: DeserializeOwned>(content: &Bytes) -> Result<T, Status> {
@@ -107,7 +107,7 @@ impl MetricStore for MetricService {
         let rejected = self.run(move |store| store.add(&account, &points, now_s));
         let rejected = rejected.await?;
         let rejected =
-            rejected.ok_or_else(|| Status::unavailable("this worker keeps no metrics"))?;
+            rejected.ok_or_else(|| Status::unavailable("this worker does not store metrics"))?;
         self.0.upload_if_draining().await;
         Ok(Response::new(pb::AppendMetricsReply {
             rejected_count: rejected,
@@ -144,7 +144,7 @@ impl MetricStore for MetricService {
     ) -> Result<Response<pb::AddUsageReply>, Status> {
         let used: Vec<UsageRecord> = parse(&request.into_inner().records)?;
         let usage = self.0.measured().usage.clone();
-        let usage = usage.ok_or_else(|| Status::unavailable("this worker keeps no usage"))?;
+        let usage = usage.ok_or_else(|| Status::unavailable("this worker does not store usage"))?;
         let added = blocking::run(move || usage.add(&used)).await;
         if added.map_err(|error| Status::internal(error.to_string()))? {
             self.0.upload_if_draining().await;

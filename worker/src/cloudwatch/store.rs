@@ -159,7 +159,7 @@ pub(super) fn open_or_replace<T>(file: &Path, open: impl Fn() -> Result<T>) -> R
     if !is_broken {
         return opened;
     }
-    warn!(file = %file.display(), "a database is broken, and an empty one replaces it");
+    warn!(file = %file.display(), "a database is corrupt; it is renamed to *.broken and an empty one is created");
     for ending in ["", "-wal", "-shm"] {
         let part = |middle: &str| {
             let mut part = file.as_os_str().to_owned();

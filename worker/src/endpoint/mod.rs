@@ -200,7 +200,7 @@ impl Endpoint {
         else {
             warn!(
                 address = advertised,
-                "functions cannot reach AWS's APIs at a gateway that listens on loopback of another host: let it listen on its network, or set network.endpoint_url"
+                "functions cannot reach this gateway, because it listens only on another host's loopback address; make it listen on a network address, or set network.endpoint_url"
             );
             return None;
         };

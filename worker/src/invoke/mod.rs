@@ -60,7 +60,7 @@ impl InvocationService {
     /// Starts the task that serves a gateway's link.
     pub(crate) fn serve_link(&self, link: WorkerLink, peer: Peer) {
         let Ok(slot) = Arc::clone(&self.link_slots).try_acquire_owned() else {
-            return warn!(peer = %peer.addr, "a link was rejected: server.max_connections");
+            return warn!(peer = %peer.addr, "a gateway's connection was rejected: too many are open; raise server.max_connections");
         };
         let (service, outbox) = (self.clone(), Arc::new(Outbox::default()));
         let (transport, mut caller) = (link.transport(), Extensions::new());

@@ -43,7 +43,7 @@ const PART_MS: u64 = 500;
 pub(super) type PartSender<T> = mpsc::Sender<Result<T, Status>>;
 
 pub(super) fn too_many_readers() -> Status {
-    Status::resource_exhausted("this worker has too many readers of logs")
+    Status::resource_exhausted("this worker is serving too many log queries; try again later")
 }
 
 /// Waits for a permit to read.

@@ -285,8 +285,11 @@ impl FunctionLogs for LogService {
         let groups = convert::groups(&request.groups)?;
         let streams = convert::streams(request.streams.as_ref())?;
         let permit = self.tails.try_acquire(account.as_str());
-        let permit = permit
-            .ok_or_else(|| Status::resource_exhausted("this worker has too many tails of logs"))?;
+        let permit = permit.ok_or_else(|| {
+            Status::resource_exhausted(
+                "this worker is serving too many live tails; close one and try again",
+            )
+        })?;
         let store = self.engine.logs.store();
         let received = store.and_then(|store| store.subscribe(&account, &groups, streams));
         Ok(self.send(|sender| async move {
@@ -337,7 +340,7 @@ impl FunctionLogs for LogService {
         let group = convert::group("group", &request.group)?;
         let stream = convert::stream("stream", &request.stream)?;
         let Some(store) = self.engine.logs.store() else {
-            return Err(Status::unavailable("this worker keeps no logs"));
+            return Err(Status::unavailable("this worker does not store logs"));
         };
         let events: Vec<_> = request.events.iter().map(convert::new_event).collect();
         let accepted = store.append(&account, &group, &stream, &events).accepted;
@@ -358,7 +361,7 @@ impl FunctionLogs for LogService {
         request: Request<pb::AppendRecordsRequest>,
     ) -> Result<Response<pb::AppendLogEventsReply>, Status> {
         let store = self.engine.logs.store();
-        let store = store.ok_or_else(|| Status::unavailable("this worker keeps no logs"))?;
+        let store = store.ok_or_else(|| Status::unavailable("this worker does not store logs"))?;
         let mut accepted = 0;
         for sent in request.into_inner().streams {
             let account = convert::account(&sent.account)?;

@@ -87,7 +87,10 @@ impl Development {
                 "it is being debugged on another worker",
             ),
             Some(_) if pool.is_empty() => return Ok(count.min(1)),
-            Some(_) => (Reason::NoMemory, "it is being debugged, in one sandbox"),
+            Some(_) => (
+                Reason::NoMemory,
+                "it is being debugged, so it is limited to one sandbox",
+            ),
         };
         Err(StartRejection {
             reason,

@@ -15,7 +15,7 @@ pub(crate) fn next(data_dir: &Path, unix_ms: u64) -> io::Result<Incarnation> {
     let path = data_dir.join(FILE);
     let last: u64 = match fs::read_to_string(&path) {
         Ok(text) => text.trim().parse().map_err(|_| {
-            let text = format!("{} does not hold a number", path.display());
+            let text = format!("{} does not contain a number", path.display());
             io::Error::new(io::ErrorKind::InvalidData, text)
         })?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => 0,

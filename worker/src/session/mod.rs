@@ -170,9 +170,9 @@ impl LeaderSearch {
         let (ready, reason) = if registered {
             (true, "registered with the leader")
         } else if self.engine.gates.holds_grants() {
-            (true, "no leader; serving on the grants held")
+            (true, "no leader; serving with the existing grants")
         } else {
-            (false, "no leader found, no grants held")
+            (false, "no leader found, and the worker has no grants")
         };
         self.health.set_ready("session", ready, reason);
     }
@@ -180,14 +180,14 @@ impl LeaderSearch {
     fn superseded(&self, has_successor: bool) {
         if has_successor {
             let reason =
-                "another process has this worker's node_id and took its place; stop one of them";
+                "another process has registered with this worker's node_id; stop one of them";
             error!(node = self.info.node_id, "{reason}");
             // The worker only becomes unready, and does not report a failure. A failed worker is
             // restarted and would supersede the other process, which would then do the same,
             // forever.
             self.health.set_ready("session", false, reason);
         } else {
-            let reason = "the cluster has given this worker up; it has to be restarted";
+            let reason = "the cluster no longer accepts this worker process; restart it";
             error!(node = self.info.node_id, "{reason}");
             self.health.fail("session", reason);
         }
@@ -396,7 +396,7 @@ impl LeaderSearch {
             warn!(
                 own_ms = self.info.lease_ms,
                 leader_ms = response.lease_ms,
-                "the lease differs from the leader's: set the same value on all nodes"
+                "the option lease differs from the leader's: set the same value on all nodes"
             );
         }
     }
@@ -424,7 +424,7 @@ impl LeaderSearch {
             Order::SetDraining(order) => {
                 info!(
                     draining = order.draining,
-                    "the operator changed the drain of this worker"
+                    "the operator changed this worker's drain setting"
                 );
                 return self.engine.order_drain(order.draining);
             }

@@ -196,7 +196,7 @@ impl PrepareTasks {
         // Harmless: The timeout is returned as an error.
         ensured.unwrap_or_else(|_| {
             let reason =
-                "its registry takes too long. Use a smaller image, or a registry that is nearer";
+                "the pull from its registry timed out. Use a smaller image or a faster registry";
             Err(Arc::new(CodeError::Fetch {
                 digest: version.code.digest,
                 reason: reason.to_owned(),

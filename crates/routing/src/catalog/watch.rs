@@ -205,7 +205,7 @@ impl CatalogWatcher {
         if is_older {
             warn!(
                 index,
-                "the log of the controllers started again from the beginning"
+                "the controllers' log has restarted from the beginning"
             );
             self.catalog.tombstones.clear();
             self.mirror.mark_log_restarted();

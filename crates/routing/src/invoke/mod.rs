@@ -134,7 +134,7 @@ pub enum InvokeError {
         retry_after_s: u32,
     },
     /// No sandbox was available in time.
-    #[error("no sandbox was free in time")]
+    #[error("no sandbox became available before the deadline")]
     WaitedTooLong,
     /// All workers that could take the invocation rejected it.
     #[error("no worker could take the invocation")]
@@ -150,7 +150,7 @@ pub enum InvokeError {
     Deleted,
     /// The version that the invocation waited for was replaced. The invoker retries with the
     /// version that serves now.
-    #[error("the function was changed meanwhile")]
+    #[error("the function was updated while the invocation waited")]
     Superseded,
     /// The worker or its connection was lost. The function may have run.
     #[error("the worker was lost")]

@@ -65,7 +65,7 @@ struct State {
 
 /// The error when the worker is not connected or does not read. Nothing was sent.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the worker takes no more frames now")]
+#[error("the queue of frames for the worker is full or closed")]
 pub(crate) struct OutboxUnavailable;
 
 /// The queue of frames to one worker.
