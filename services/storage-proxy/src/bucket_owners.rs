@@ -117,7 +117,8 @@ pub(crate) async fn check_expected(
         let (Some(expected), Some(bucket)) = (head.headers.remove(name), bucket) else {
             continue;
         };
-        let text = expected.to_str().unwrap_or_default();
+        // Harmless: an empty id is rejected below.
+        let text = expected.to_str().unwrap_or("");
         let Ok(expected) = text.parse::<AccountId>() else {
             let code = ErrorCode::new("InvalidBucketOwnerAWSAccountID", 400);
             let text = format!(
@@ -247,6 +248,7 @@ pub(crate) async fn list(
     let [prefix, after] =
         ["prefix", "continuation-token"].map(|name| target.parameter(name).unwrap_or_default());
     let region = target.parameter("bucket-region");
+    // Harmless: `all_buckets` has checked the member.
     let name = |bucket: &Element| {
         bucket
             .member("Name")
@@ -257,6 +259,7 @@ pub(crate) async fn list(
     };
     let (mut result, mut buckets) = all_buckets(app).await?;
     buckets.retain(|bucket| {
+        // Harmless: `all_buckets` has checked the member.
         let (name, own_region) = (name(bucket), bucket.member("BucketRegion").ok().flatten());
         owners.get(&name).unwrap_or(root) == cx.account()
             && name.starts_with(prefix)
@@ -306,7 +309,15 @@ async fn all_buckets(app: &dyn ProxyHost) -> Result<(Element, Vec<Element>), Api
         let listed = page
             .children
             .extract_if(.., |child| child.name == "Buckets");
-        buckets.extend(listed.flat_map(|listed| listed.children));
+        for bucket in listed.flat_map(|listed| listed.children) {
+            if !matches!(
+                (bucket.member("Name"), bucket.member("BucketRegion")),
+                (Ok(Some(_)), Ok(_))
+            ) {
+                return Err(crate::lookup::unreadable(Service::S3));
+            }
+            buckets.push(bucket);
+        }
         page.children.retain(|child| child.name == "Owner");
         match next {
             Some(next) => token = next,

@@ -105,7 +105,7 @@ pub async fn send(
             &address.bucket,
         );
         let arn = format!("arn:aws:s3:::{bucket}");
-        // Ignore a malformed policy here, because `TrackedRequest` rejects it later.
+        // Harmless: `TrackedRequest` rejects a malformed policy later.
         if let Ok(policy) = Policy::parse_bucket(&String::from_utf8_lossy(&text), &arn) {
             public_access::check(app, bucket, &policy, public_access::BLOCK_POLICY).await?;
         }
@@ -325,6 +325,7 @@ async fn with_events(
             Err(_) => error!("a request with events panicked"),
         }
     });
+    // Harmless: the closed channel becomes an error for the client.
     response.await.unwrap_or_else(|_| {
         let text = "The request terminated without a response.";
         Err(ApiError::internal_failure(text))
@@ -341,9 +342,9 @@ async fn follow(
     if followed.takes_body() {
         let sent = read_request_document(app, &head.headers, body).await?;
         let sent = followed.before(cx, &mut head, sent).await?;
-        if let Ok(value) = HeaderValue::from_str(&hex::encode(digest(&sent))) {
-            head.headers.insert(CONTENT_SHA256, value);
-        }
+        let value = HeaderValue::try_from(hex::encode(digest(&sent)));
+        head.headers
+            .insert(CONTENT_SHA256, value.expect("a digest is ASCII"));
         body = Body::from(sent);
     } else {
         followed.before(cx, &mut head, Bytes::new()).await?;

@@ -57,8 +57,7 @@ async fn resolve(cx: &Context, service: Service, name: &str) -> Result<Option<St
 }
 
 /// Returns the ARN of the customer managed KMS key of a table or a stream. A key that is unknown to
-/// the cluster yields `None`, because the DynamoDB engine invents an ARN for the AWS managed key,
-/// and earlier releases accepted any key name.
+/// the cluster yields `None`, because the DynamoDB engine invents an ARN for the AWS managed key.
 async fn key_of(
     app: &dyn ProxyHost,
     cx: &Context,
@@ -167,7 +166,8 @@ pub(super) async fn validate(
 }
 
 fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
-    Some(headers.get(name)?.to_str().unwrap_or_default())
+    // Harmless: a header that is not text stays present, and equals no valid value.
+    Some(headers.get(name)?.to_str().unwrap_or(""))
 }
 
 /// Checks that the caller can use the key of an object. AWS's encryption context has the object's

@@ -337,6 +337,7 @@ pub(crate) fn unless_owner(
     needed: Result<Vec<RequiredPermission>, ApiError>,
 ) -> Result<Vec<RequiredPermission>, ApiError> {
     match needed {
+        // Harmless: the caller has every permission, and the server rejects an invalid request.
         Err(_) if !has_conditions(app, cx) => Ok(Vec::new()),
         needed => needed,
     }

@@ -93,7 +93,7 @@ async fn read(
             page.request(&HeaderMap::new())?,
         )
         .await?;
-        let page: Value = hearth_core::json::from_slice(&body).unwrap_or_default();
+        let page = lookup::parse_json(call.service, &body)?;
         if !status.is_success() {
             return Ok(Err((status, page)));
         }
@@ -114,7 +114,7 @@ async fn read(
         }
     }
     Err(ApiError::service_unavailable(
-        "The server's list does not end.",
+        "The storage server's list has too many pages. Ask the operator to check that server.",
     ))
 }
 

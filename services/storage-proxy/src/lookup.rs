@@ -33,7 +33,7 @@ const RESPONSE_MAX_BYTES: usize = 1 << 20;
 /// The maximum number of pages of tags. A resource has up to 50 tags, and a page has at least 10.
 const PAGES_MAX: usize = 10;
 
-/// The facts about a resource that authorization needs.
+/// The attributes of a resource that authorization needs.
 #[derive(Debug, Default)]
 pub(super) struct ResourceDescription {
     /// The tags. A missing resource has none. `None` if the server does not report them.
@@ -128,6 +128,23 @@ pub(super) async fn describe(
     Ok(description)
 }
 
+/// Returns the error for a malformed response of a server. Such a response must never count as an
+/// empty one, because tags and settings decide permissions.
+pub(crate) fn unreadable(service: Service) -> ApiError {
+    ApiError::service_unavailable(format!(
+        "The response of the {service} server cannot be read. Try again, or ask the operator to \
+         check that server."
+    ))
+}
+
+/// Parses a server's response, which must be a JSON object.
+pub(super) fn parse_json(service: Service, body: &[u8]) -> Result<Value, ApiError> {
+    match hearth_core::json::from_slice(body) {
+        Ok(output @ Value::Object(_)) => Ok(output),
+        _ => Err(unreadable(service)),
+    }
+}
+
 /// Sends a request. A failure of the server is an error, so that the client retries.
 pub(crate) async fn fetch(
     app: &dyn ProxyHost,
@@ -168,7 +185,8 @@ async fn bucket_key(app: &dyn ProxyHost, name: &str) -> Result<Option<String>, A
     let document = s3_document(app, &format!("/{name}?encryption")).await?;
     let rules = document.iter().flat_map(|document| &document.children);
     let mut defaults = rules.flat_map(|rule| &rule.children);
-    let key = defaults.find_map(|one| one.member("KMSMasterKeyID").ok()?);
+    let key = defaults.find_map(|one| one.member("KMSMasterKeyID").transpose());
+    let key = key.transpose().map_err(|_| unreadable(Service::S3))?;
     Ok(key.filter(|key| !key.is_empty()).map(str::to_owned))
 }
 
@@ -183,19 +201,25 @@ async fn stream_key(app: &dyn ProxyHost, name: &str) -> Result<Option<String>, A
 /// the server does not report it.
 pub async fn s3_document(app: &dyn ProxyHost, path: &str) -> Result<Option<Element>, ApiError> {
     let request = s3_request(Method::GET, path)?;
-    Ok(match fetch(app, Service::S3, request).await? {
-        (StatusCode::OK, body) => Element::parse(&body).ok(),
+    let (status, body) = fetch(app, Service::S3, request).await?;
+    parse_document(status, &body)
+}
+
+fn parse_document(status: StatusCode, body: &[u8]) -> Result<Option<Element>, ApiError> {
+    Ok(match status {
+        StatusCode::OK => Some(Element::parse(body).map_err(|_| unreadable(Service::S3))?),
         // S3 returns 405 for a delete marker, which means that the object does not exist.
-        (StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED, _) => Some(Element::default()),
+        StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => Some(Element::default()),
         _ => None,
     })
 }
 
 /// Returns the tags of a bucket or an object, by the path and query of their subresource.
 pub(super) async fn s3_tags(app: &dyn ProxyHost, path: &str) -> Result<Option<Tags>, ApiError> {
-    Ok(s3_document(app, path)
+    let tags = s3_document(app, path)
         .await?
-        .and_then(|document| document.tags().ok()))
+        .map(|document| document.tags());
+    tags.transpose().map_err(|_| unreadable(Service::S3))
 }
 
 /// Calls an operation. The output is `Null` for a missing resource, and `None` for other errors.
@@ -211,10 +235,20 @@ pub(super) async fn call(
         Json::parse(input.to_string().as_bytes())?,
     );
     let (status, body) = fetch(app, service, call.request(&HeaderMap::new())?).await?;
-    let output = hearth_core::json::from_slice::<Value>(&body).ok();
+    parse_output(service, status, &body)
+}
+
+fn parse_output(
+    service: Service,
+    status: StatusCode,
+    body: &[u8],
+) -> Result<Option<Value>, ApiError> {
+    let output = parse_json(service, body);
     if status.is_success() {
-        return Ok(output);
+        return output.map(Some);
     }
+    // Harmless: an error without a readable code gives `None`, like any unknown error.
+    let output = output.ok();
     let code = output.as_ref().and_then(|output| output["__type"].as_str());
     let missing = ["ResourceNotFound", "QueueDoesNotExist", "NonExistentQueue"];
     let is_missing = code.is_some_and(|code| missing.iter().any(|name| code.contains(name)));
@@ -223,6 +257,23 @@ pub(super) async fn call(
 
 fn elements(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
+}
+
+/// Parses a list or a map of tags. `None` if it is malformed.
+fn parse_tags(tags: &Value) -> Option<Tags> {
+    let pair = |key: &str, value: &Value| {
+        let value = if value.is_null() { "" } else { value.as_str()? };
+        Some((key.to_owned(), value.to_owned()))
+    };
+    match tags {
+        Value::Null => Some(Tags::new()),
+        Value::Array(list) => list
+            .iter()
+            .map(|tag| pair(tag["Key"].as_str()?, &tag["Value"]))
+            .collect(),
+        Value::Object(map) => map.iter().map(|(key, value)| pair(key, value)).collect(),
+        _ => None,
+    }
 }
 
 /// Reads all pages of a list of tags. `next` returns the member and the value for the next page.
@@ -238,10 +289,7 @@ async fn listed_tags(
         let Some(page) = call(app, service, operation, &input).await? else {
             break;
         };
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        tags.extend(elements(&page["Tags"]).map(|tag| (text(&tag["Key"]), text(&tag["Value"]))));
-        let members = page["Tags"].as_object().into_iter().flatten();
-        tags.extend(members.map(|(key, value)| (key.clone(), text(value))));
+        tags.extend(parse_tags(&page["Tags"]).ok_or_else(|| unreadable(service))?);
         match next(&page) {
             Some((member, value)) => input[member] = value,
             None => return Ok(Some(tags)),
@@ -299,5 +347,41 @@ async fn queue_tags(app: &dyn ProxyHost, name: &str) -> Result<Option<Tags>, Api
             listed_tags(app, Service::Sqs, "ListQueueTags", input, |_| None).await
         }
         other => Ok(other.map(|_| Tags::new())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_success_is_an_error() {
+        for body in ["", "<a", "null", "[]", "{\"Tags\":"].map(str::as_bytes) {
+            assert!(parse_output(Service::DynamoDb, StatusCode::OK, body).is_err());
+            assert!(parse_document(StatusCode::OK, body).is_err());
+        }
+    }
+
+    #[test]
+    fn only_an_error_code_says_that_a_resource_is_missing() {
+        let parse =
+            |body: &[u8]| parse_output(Service::DynamoDb, StatusCode::BAD_REQUEST, body).unwrap();
+        assert_eq!(
+            parse(br#"{"__type":"x#ResourceNotFoundException"}"#),
+            Some(Value::Null)
+        );
+        assert_eq!(parse(b"ResourceNotFoundException"), None);
+    }
+
+    #[test]
+    fn malformed_tags_differ_from_no_tags() {
+        assert_eq!(parse_tags(&Value::Null), Some(Tags::new()));
+        let expected = Some(vec![("a".to_owned(), String::new())]);
+        for tags in [json!([{ "Key": "a" }]), json!({ "a": "" })] {
+            assert_eq!(parse_tags(&tags), expected);
+        }
+        for tags in [json!("a"), json!([{ "Value": "b" }]), json!({ "a": 1 })] {
+            assert_eq!(parse_tags(&tags), None);
+        }
     }
 }

@@ -69,7 +69,7 @@ pub(super) fn has_members(app: &dyn ProxyHost) -> bool {
 
 /// Rejects a request that was not understood, if it could name a member account's table or stream.
 pub(super) fn check_unparsed(call: &JsonCall) -> Result<(), ApiError> {
-    let text = serde_json::to_string(&call.input).unwrap_or_default();
+    let text = serde_json::to_string(&call.input).expect("parsed JSON can be serialized");
     if call.service != Service::Sqs && contains_storage_prefix(&text) {
         return Err(other_account());
     }
@@ -281,6 +281,7 @@ impl<'a> Namespace<'a> {
         let body = offload_if_large(body.len(), move || {
             let output = match encoding {
                 Encoding::Cbor => cbor::read(&body),
+                // Harmless: `None` becomes an error below.
                 Encoding::Json | Encoding::Form => serde_json::from_slice(&body).ok(),
             };
             let unreadable = || ApiError::internal_failure("The server's response cannot be read.");

@@ -65,7 +65,9 @@ pub(crate) async fn check(
         return Ok(());
     }
     let settings = lookup::s3_document(app, &format!("/{bucket}?publicAccessBlock")).await?;
-    let value = settings.as_ref().and_then(|all| all.member(setting).ok()?);
+    let unreadable = || lookup::unreadable(hearth_aws_client::Service::S3);
+    let settings = settings.ok_or_else(unreadable)?;
+    let value = settings.member(setting).map_err(|_| unreadable())?;
     if value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
         return Err(ApiError::access_denied(format!(
             "Public policies are blocked by the {setting} block public access setting."

@@ -7,11 +7,14 @@ use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
 use hearth_core::ids::AccountId;
+use hearth_node::telemetry::admit_log_line;
 use hearth_s3events::BucketOwner;
 use http::{HeaderValue, Method, Request};
 use http_body_util::{BodyExt as _, Limited};
+use tracing::info;
 
 use super::bucket_owners;
+use super::lookup::unreadable;
 use crate::ProxyHost;
 
 /// The request header with `ACCOUNT` or `ACCOUNT:QUOTA`. With the value `*`, a server returns the
@@ -68,16 +71,31 @@ pub(super) async fn name_owner(
 pub async fn usage(app: &dyn ProxyHost) -> Option<BTreeMap<String, u64>> {
     let mut services = [Service::S3, Service::DynamoDb, Service::Kinesis].into_iter();
     let service = services.find(|service| app.is_embedded(*service))?;
+    let mut usage = match read_usage(app, service).await {
+        Ok(usage) => usage,
+        Err(error) => {
+            if let Some(suppressed) = admit_log_line("storage usage") {
+                info!(%error, suppressed, "the storage usage of the accounts cannot be read");
+            }
+            return None;
+        }
+    };
+    let own = usage.remove(MANAGEMENT).unwrap_or(0);
+    usage.insert(app.management_account().to_string(), own);
+    Some(usage)
+}
+
+async fn read_usage(
+    app: &dyn ProxyHost,
+    service: Service,
+) -> Result<BTreeMap<String, u64>, ApiError> {
     let request = Request::get("/")
         .header(CONTENT_SHA256, hex::encode(digest(b"")))
         .header(OWNER, "*")
         .body(Body::from(""))
-        .ok()?;
-    let response = super::pass(app, service, request).await.ok()?;
+        .expect("the headers are valid");
+    let response = super::pass(app, service, request).await?;
     let body = Limited::new(response.into_body(), USAGE_MAX_BYTES);
-    let body = body.collect().await.ok()?.to_bytes();
-    let mut usage: BTreeMap<String, u64> = hearth_core::json::from_slice(&body).ok()?;
-    let own = usage.remove(MANAGEMENT).unwrap_or_default();
-    usage.insert(app.management_account().to_string(), own);
-    Some(usage)
+    let body = body.collect().await.map_err(|_| unreadable(service))?;
+    hearth_core::json::from_slice(&body.to_bytes()).map_err(|_| unreadable(service))
 }

@@ -84,6 +84,7 @@ fn in_bucket(action: &str, bucket: &str, path: &str, headers: &HeaderMap) -> Req
     }
     // Decode the copy source, because the header is percent-encoded but policies contain the plain
     // text.
+    // Harmless: a copy with a malformed source is rejected when its permissions are determined.
     let source = Object::from_copy_source(headers).ok().flatten();
     let source = source.map(|source| match source.version {
         Some(version) => format!("{}/{}?versionId={version}", source.bucket, source.key),

@@ -98,6 +98,7 @@ pub(super) async fn wrap(
 }
 
 /// Replaces one string in a response, if it is present.
+// Harmless: the caller turns `None` into an error, and a token that is not a string cannot be used.
 fn replace(
     encoding: Encoding,
     body: &[u8],

@@ -24,6 +24,8 @@ fn child<'a>(parent: &'a Element, name: &str) -> Option<&'a Element> {
 }
 
 fn text<'a>(parent: Option<&'a Element>, name: &str) -> Option<&'a str> {
+    // Harmless: a malformed member of the owner's configuration counts as unset, which grants no
+    // access.
     parent?.member(name).ok()?
 }
 

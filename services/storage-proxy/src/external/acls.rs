@@ -69,14 +69,14 @@ pub(super) async fn check(
     let is_new = target.key.is_empty() && !is_acl;
     let defaults = BucketSettings::default();
     let settings = if is_new { &defaults } else { &*bucket.settings };
-    let setting = |name: &str| Element::parse(settings.0.get(name)?.as_bytes()).ok();
-    let controls = setting("ownershipControls").unwrap_or_default();
+    let setting = |name: &str| super::setting(settings, name);
+    let controls = setting("ownershipControls")?.unwrap_or_default();
     let chosen = header(&head.headers, OWNERSHIP_HEADER).filter(|_| is_new);
     if chosen.or_else(|| kinds::ownership(&controls)) == Some("BucketOwnerEnforced") {
         let text = "The bucket does not allow ACLs";
         return Err(error("AccessControlListNotSupported", 400, text));
     }
-    let blocks = setting("publicAccessBlock").unwrap_or_default();
+    let blocks = setting("publicAccessBlock")?.unwrap_or_default();
     // The server would not ignore a public ACL, so `IgnorePublicAcls` rejects it too.
     let is_blocked = |block: &&Element| block.name.ends_with("Acls") && block.text == "true";
     match blocks.children.iter().find(is_blocked) {

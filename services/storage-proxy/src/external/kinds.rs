@@ -142,6 +142,7 @@ pub(super) fn require(is_valid: bool) -> Result<(), ApiError> {
 /// Returns the value of an `OwnershipControls` document.
 pub(super) fn ownership(document: &Element) -> Option<&str> {
     match &document.children[..] {
+        // Harmless: a document without a value is rejected before it is stored.
         [rule] if rule.name == "Rule" => rule.member("ObjectOwnership").ok()?,
         _ => None,
     }

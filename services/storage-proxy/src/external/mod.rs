@@ -77,10 +77,10 @@ pub(super) async fn send(
         is_known: settings.is_some(),
         settings: settings.unwrap_or_default(),
     };
-    let rules = head
-        .headers
-        .get(ORIGIN)
-        .and_then(|_| bucket.setting("cors"));
+    let rules = match head.headers.get(ORIGIN) {
+        Some(_) => setting(&bucket.settings, "cors")?,
+        None => None,
+    };
     let allowed = rules.and_then(|rules| cors::response_headers(&rules, &head));
     if head.method == Method::OPTIONS {
         return cors::preflight_response(allowed);
@@ -92,6 +92,18 @@ pub(super) async fn send(
     Ok(response)
 }
 
+/// Returns a setting that Hearth keeps.
+fn setting(settings: &BucketSettings, name: &str) -> Result<Option<Element>, ApiError> {
+    let parsed = settings
+        .0
+        .get(name)
+        .map(|text| Element::parse(text.as_bytes()));
+    parsed.transpose().map_err(|_| {
+        let text = format!("The bucket's stored {name} configuration is damaged. Set it again.");
+        ApiError::internal_failure(text)
+    })
+}
+
 fn error(code: &'static str, status: u16, text: &str) -> ApiError {
     ApiError::new(ErrorCode::new(code, status), text)
 }
@@ -101,7 +113,8 @@ fn not_implemented(text: &str) -> ApiError {
 }
 
 fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
-    Some(headers.get(name)?.to_str().unwrap_or_default())
+    // Harmless: a header that is not text stays present, and equals no valid value.
+    Some(headers.get(name)?.to_str().unwrap_or(""))
 }
 
 fn response(status: StatusCode, document: impl Into<String>) -> Response<Body> {
@@ -160,11 +173,6 @@ impl Bucket<'_> {
         }
     }
 
-    /// Returns a setting that Hearth keeps.
-    fn setting(&self, name: &str) -> Option<Element> {
-        Element::parse(self.settings.0.get(name)?.as_bytes()).ok()
-    }
-
     async fn pass(&self, head: Parts, body: Body) -> Result<Response<Body>, ApiError> {
         super::pass(self.app, Service::S3, Request::from_parts(head, body)).await
     }
@@ -207,7 +215,8 @@ impl Bucket<'_> {
             return Err(ApiError::service_unavailable(text));
         }
         let document = Element::parse(&read_document(response.into_body()).await?);
-        Ok((status, document.unwrap_or_default()))
+        // Harmless: an unreadable body gives a document without a name, which callers check.
+        Ok((status, document.unwrap_or_else(|_| Element::default())))
     }
 
     async fn is_on_server(&self) -> Result<bool, ApiError> {
@@ -293,7 +302,15 @@ impl Bucket<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::is_ambiguous_key;
+    use super::{BucketSettings, is_ambiguous_key, setting};
+
+    #[test]
+    fn a_damaged_setting_is_an_error() {
+        let mut settings = BucketSettings::default();
+        assert!(matches!(setting(&settings, "cors"), Ok(None)));
+        settings.0.insert("publicAccessBlock".into(), "<a".into());
+        assert!(setting(&settings, "publicAccessBlock").is_err());
+    }
 
     #[test]
     fn keys_that_a_server_may_resolve_to_others_are_ambiguous() {
