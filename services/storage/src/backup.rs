@@ -140,7 +140,7 @@ impl Snapshot {
 
 impl Drop for Snapshot {
     fn drop(&mut self) {
-        // After a failure, the next backup or start deletes the copies.
+        // Harmless: after a failure, the next backup or start deletes the copies.
         let _ = remove_dir(&self.layout.copies);
     }
 }
@@ -301,10 +301,10 @@ pub fn restore(mut input: impl BufRead, data_dir: &Path, now_ms: u64) -> io::Res
     let _lock = DataDir::open(data_dir).map_err(io::Error::other)?;
     check_empty(data_dir)?;
     let restored = unpack(input, data_dir, now_ms);
+    // Harmless: the cause is returned, and the next restore reports or removes what remains.
     if restored.is_err() {
         let _ = remove_dir(&data_dir.join(RESTORING));
         let _ = fs::remove_file(data_dir.join("lock"));
-        // A marker that remains does not prevent the next restore.
         let _ = fs::remove_file(data_dir.join(FORMAT_FILE));
         if !existed {
             let _ = fs::remove_dir(data_dir);
@@ -351,7 +351,7 @@ fn skip_sequence_numbers(database: &Path, now_ms: u64) -> rusqlite::Result<()> {
          WHERE NOT EXISTS (SELECT 1 FROM sqlite_sequence WHERE name = 'records')",
         [],
     )?;
-    let micros = i64::try_from(now_ms.saturating_mul(1_000)).unwrap_or_default();
+    let micros = i64::try_from(now_ms.saturating_mul(1_000)).unwrap_or(0);
     let raise = "UPDATE sqlite_sequence SET seq = max(seq, ?1) WHERE name = 'records'";
     connection.execute(raise, [micros]).map(drop)
 }

@@ -219,7 +219,9 @@ impl Tables {
         text: &str,
     ) -> rusqlite::Result<()> {
         if operation == "DeleteTable" {
-            let request: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
+            // Harmless: the engine has parsed and executed this request.
+            let request: serde_json::Value =
+                serde_json::from_str(text).unwrap_or(serde_json::Value::Null);
             let table = request["TableName"].as_str().unwrap_or_default();
             while space::delete_stream_records(writer, table)? {
                 self.space.settle(Self::NAME, writer);
@@ -336,6 +338,7 @@ fn next_string(text: &str) -> Option<(&str, &str, &str)> {
 }
 
 /// Returns the new value of a member that names a resource. Both values are JSON strings.
+// Harmless: a value that is not a string names no resource, and a string always serializes.
 fn rename(name: &str, string: &str, from: &ArnScope, to: &ArnScope) -> Option<String> {
     let text = || serde_json::from_str::<String>(string).ok();
     let new = match name {

@@ -154,7 +154,7 @@ impl<B: Backend> JsonFrontend<B> {
             .is_some()
         {
             let inner = Arc::clone(&self.0);
-            // A failure of the blocking task is ignored, because the next round finishes its work.
+            // Harmless: the panic hook reports a panic, and the next round finishes the work.
             let _ = blocking::run(move || {
                 inner.backend.space().make_room();
                 inner.backend.tidy();
@@ -210,10 +210,17 @@ impl<B: Backend> Service<Request<Incoming>> for JsonFrontend<B> {
                     (status, text)
                 }
             };
-            let body = form.write(text).await;
+            let (status, body, content_type) = match form.write(text).await {
+                Some(body) => (status, body, form.content_type),
+                None => {
+                    let text = "The response cannot be converted to CBOR.".to_owned();
+                    let (status, text) = B::problem(RequestFailure::Internal, text);
+                    (status, Bytes::from(text), B::CONTENT_TYPE)
+                }
+            };
             let mut response = Response::new(Either::Left(Full::new(body)));
             *response.status_mut() = status;
-            let form = HeaderValue::from_static(form.content_type);
+            let form = HeaderValue::from_static(content_type);
             response.headers_mut().insert(CONTENT_TYPE, form);
             Ok(response)
         })
@@ -243,12 +250,13 @@ impl<B: Backend> Inner<B> {
         let operation = text("x-amz-target").and_then(|target| target.split_once('.'));
         let operation = operation.map_or("", |(_, operation)| operation);
         let wait = text(WAIT).filter(|_| operation == "GetRecords");
+        // Harmless: without a valid wait time, the response is immediate.
         let wait = Duration::from_millis(wait.and_then(|wait| wait.parse().ok()).unwrap_or(0));
         let body = form.read(body).await;
         Ok(VerifiedRequest {
             owner: owner.unwrap_or_else(|| MANAGEMENT.to_owned()),
             operation: operation.to_owned(),
-            body: body.ok_or_else(|| unreadable("The body is no CBOR.".to_owned()))?,
+            body: body.ok_or_else(|| unreadable("The body is not valid CBOR.".to_owned()))?,
             wait: wait.min(WAIT_MAX),
         })
     }
@@ -267,6 +275,7 @@ impl<B: Backend> Inner<B> {
             }
             tokio::select! {
                 () = &mut until => {}
+                // Harmless: `self` owns the sender, so the channel stays open.
                 _ = written.changed() => tokio::time::sleep(WRITES).await,
             }
         }

@@ -167,7 +167,7 @@ pub(crate) async fn run<S, B>(
         });
     }
     drop(listener);
-    // Connections that are still open at that point close when the process exits.
+    // Harmless: connections that are still open at that point close when the process exits.
     let _ = tokio::time::timeout(LAST_REQUESTS, connections.shutdown()).await;
 }
 

@@ -167,6 +167,7 @@ impl Space {
     /// Returns the bytes of all accounts as a JSON object, if an authenticated request asks for them.
     pub(crate) fn report(&self, headers: &HeaderMap) -> Option<String> {
         headers.get(OWNER).filter(|value| *value == "*")?;
+        // Harmless: a map from strings to numbers always serializes.
         serde_json::to_string(&self.usage()).ok()
     }
 

@@ -186,9 +186,12 @@ pub(super) fn updated_items(database: &Database, part: &Value) -> Result<Vec<Ite
         Some(_) => Ok(Vec::new()),
         None => {
             let input = json!({ "TableName": part["TableName"], "Key": part["Key"] });
-            // The update reports a wrong table or key itself.
-            let found = request(input).and_then(|input| database.get_item(input));
-            Ok(Vec::from_iter(found.ok().and_then(|found| found.item)))
+            match request(input).and_then(|input| database.get_item(input)) {
+                Ok(found) => Ok(Vec::from_iter(found.item)),
+                Err(error) if error.status_code() >= 500 => Err(error),
+                // Harmless: the update reports a wrong table or key itself.
+                Err(_) => Ok(Vec::new()),
+            }
         }
     }
 }

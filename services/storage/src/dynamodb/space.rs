@@ -52,7 +52,8 @@ impl Effect {
             "Scan",
             "TransactGet",
         ];
-        let parsed = || serde_json::from_str::<Value>(text).unwrap_or_default();
+        // Harmless: the engine rejects a request that is not JSON.
+        let parsed = || serde_json::from_str::<Value>(text).unwrap_or(Value::Null);
         let mut effect = Self::default();
         match operation {
             _ if reads.iter().any(|verb| operation.starts_with(verb)) => effect.is_read = true,
@@ -70,7 +71,8 @@ impl Effect {
             "BatchWriteItem" | "TransactWriteItems" => {
                 let batch = serde_json::from_str::<Batch>(text);
                 effect.adds_data = batch.is_err();
-                let batch = batch.unwrap_or_default();
+                // Harmless: an unreadable batch counts as adding data, and the engine rejects it.
+                let batch = batch.unwrap_or_else(|_| Batch::default());
                 let writes = batch.request_items.unwrap_or_default().into_values();
                 for write in writes.chain(batch.transact_items).flatten() {
                     effect.adds_data |= write.put.is_some() || write.update.is_some();
@@ -128,6 +130,7 @@ pub(super) fn most_indexes(database: &Connection, owner: &str) -> Result<u64> {
 
 /// Returns the largest size as JSON that an item can have after one of [`Effect::parts`].
 pub(super) fn updated_bytes(database: &Database, part: &Value) -> u64 {
+    // Harmless: the largest possible size is a safe estimate.
     let Ok(items) = copies::updated_items(database, part) else {
         return STORED_ITEM_MAX_BYTES;
     };

@@ -52,7 +52,7 @@ pub(super) fn trim(file: &Path, unix_ms: u64) -> rusqlite::Result<()> {
     let before = Duration::from_millis(unix_ms)
         .saturating_sub(RETENTION)
         .as_secs();
-    let before = i64::try_from(before).unwrap_or_default();
+    let before = i64::try_from(before).unwrap_or(0);
     let connection = Connection::open(file)?;
     let statement = "DELETE FROM _stream_records WHERE id IN
         (SELECT id FROM _stream_records WHERE created_at < ?1 LIMIT ?2)";
@@ -164,7 +164,8 @@ pub(super) fn describe(database: &Database, input: DescribeStream) -> Result<Val
         None => vec![shard],
         Some(_) => Vec::new(),
     };
-    let keys: Value = serde_json::from_str(&table.key_schema).unwrap_or_default();
+    let keys: Value = serde_json::from_str(&table.key_schema)
+        .map_err(|error| DynoxideError::InternalServerError(error.to_string()))?;
     let status = if table.stream_enabled {
         "ENABLED"
     } else {

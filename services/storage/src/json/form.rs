@@ -4,7 +4,10 @@
 use bytes::Bytes;
 use hearth_aws_protocol::cbor;
 use hearth_node::blocking;
+use hearth_node::telemetry::admit_log_line;
 use http::HeaderMap;
+use serde_json::Value;
+use tracing::error;
 
 use super::Backend;
 
@@ -29,18 +32,27 @@ impl WireFormat {
             return Some(body);
         }
         let read = blocking::run(move || Some(Bytes::from(cbor::read(&body)?.to_string())));
+        // Harmless: the panic hook reports a panic, and the caller rejects the request.
         read.await.ok()?
     }
 
-    /// Converts a JSON document to this format. An empty response stays empty.
-    pub(super) async fn write(self, text: String) -> Bytes {
+    /// Converts a JSON document to this format. An empty response stays empty. A failure is
+    /// logged.
+    pub(super) async fn write(self, text: String) -> Option<Bytes> {
         let Some(blob) = self.blob.filter(|_| !text.is_empty()) else {
-            return text.into();
+            return Some(text.into());
         };
         let written = blocking::run(move || {
-            let document = serde_json::from_str(&text).unwrap_or_default();
-            cbor::write(&document, blob)
+            serde_json::from_str::<Value>(&text).map(|document| cbor::write(&document, blob))
         });
-        written.await.unwrap_or_default().into()
+        let error = match written.await {
+            Ok(Ok(body)) => return Some(body.into()),
+            Ok(Err(error)) => error.to_string(),
+            Err(error) => error.to_string(),
+        };
+        if let Some(suppressed) = admit_log_line("cbor") {
+            error!(error, suppressed, "a response cannot be converted to CBOR");
+        }
+        None
     }
 }

@@ -49,10 +49,10 @@ pub(super) async fn begin<B: Backend>(
                 }
             };
             let next = next_request(&request, &event).map(|request| (request, None));
-            Some((message(form, "SubscribeToShardEvent", event).await, next))
+            Some((message(form, "SubscribeToShardEvent", event).await?, next))
         }
     });
-    let events = stream::iter([head]).chain(events);
+    let events = stream::iter(head).chain(events);
     let events = events.take_until(tokio::time::sleep(LASTS));
     let events = events.map(|message| Ok(Frame::data(message))).boxed();
     let mut response = Response::new(Either::Right(StreamBody::new(events)));
@@ -61,9 +61,9 @@ pub(super) async fn begin<B: Backend>(
     response
 }
 
-async fn message(form: WireFormat, event_type: &str, document: String) -> Bytes {
-    let payload = form.write(document).await;
-    event_stream::event(event_type, form.content_type, &payload)
+async fn message(form: WireFormat, event_type: &str, document: String) -> Option<Bytes> {
+    let payload = form.write(document).await?;
+    Some(event_stream::event(event_type, form.content_type, &payload))
 }
 
 /// The member of a subscription event that says where the next event continues.
@@ -74,6 +74,7 @@ struct Position {
 }
 
 /// Returns the request for the event after this one. `None` if the shard has ended.
+// Harmless: a shard's last event has no position, and the backend has parsed the request before.
 fn next_request(request: &VerifiedRequest, event: &str) -> Option<VerifiedRequest> {
     let position: Position = serde_json::from_str(event).ok()?;
     let number = position.continuation_sequence_number;

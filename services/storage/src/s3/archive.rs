@@ -28,6 +28,7 @@ pub(super) fn http_date(seconds: i64) -> Option<String> {
         "[weekday repr:short], [day] [month repr:short] [year] [hour]:[minute]:[second] GMT"
     );
     let time = OffsetDateTime::from_unix_timestamp(seconds).ok()?;
+    // Harmless: a time has all parts of the format.
     time.format(form).ok()
 }
 

@@ -179,6 +179,7 @@ pub(super) async fn list(
         .max(1);
     let prefix = input.prefix.clone().unwrap_or_default();
     let after = BASE64_URL_SAFE_NO_PAD.decode(input.continuation_token.unwrap_or_default());
+    // Harmless: `None` becomes an error below.
     let after = after.ok().and_then(|after| String::from_utf8(after).ok());
     let after = after.ok_or_else(|| {
         let text = "The continuation token provided is incorrect";

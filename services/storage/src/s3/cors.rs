@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use hearth_aws_protocol::cors::{CorsRequest, CorsRule};
+use hearth_node::telemetry::admit_log_line;
 use http::{HeaderMap, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::service::Service;
@@ -12,6 +13,7 @@ use s3s::dto::CORSConfiguration;
 use s3s::service::S3Service;
 use s3s::xml::{Deserialize as _, Deserializer};
 use s3s::{Body, HttpError};
+use tracing::warn;
 
 use super::responses::{RequestSubject, check_owner, take_headers};
 use super::store::Store;
@@ -30,8 +32,18 @@ impl S3Frontend {
         let read = self
             .store
             .run(move |_, tx, _| settings::read(tx, &bucket, "cors"));
+        // Harmless: the store logs its failures, and a browser denies a request without these
+        // headers.
         let document = read.await.ok()??;
-        let rules = CORSConfiguration::deserialize(&mut Deserializer::new(&document)).ok()?;
+        let rules = match CORSConfiguration::deserialize(&mut Deserializer::new(&document)) {
+            Ok(rules) => rules,
+            Err(error) => {
+                if let Some(suppressed) = admit_log_line("s3 cors") {
+                    warn!(%error, suppressed, "the stored CORS rules of a bucket are damaged");
+                }
+                return None;
+            }
+        };
         rules.cors_rules.into_iter().find_map(|rule| {
             let rule = CorsRule {
                 origins: rule.allowed_origins,

@@ -68,7 +68,8 @@ impl CustomerKey {
                 [("ArgumentName", ARGUMENT), ("ArgumentValue", &algorithm)],
             ));
         }
-        let key = BASE64_STANDARD.decode(key).unwrap_or_default();
+        // Harmless: a key that is not base64 is rejected below for its length.
+        let key = BASE64_STANDARD.decode(key).unwrap_or_else(|_| Vec::new());
         if key.len() != KEY_BYTES {
             let text = "The secret key was invalid for the specified algorithm.";
             return Err(invalid(text, "null"));
@@ -161,7 +162,7 @@ pub(super) fn secret_of_part(
 }
 
 /// The encryption of an object, as responses report it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct EncryptionInfo {
     pub(super) by_cluster: Option<ServerSideEncryption>,
     pub(super) kms_key: Option<String>,

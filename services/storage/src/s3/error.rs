@@ -21,6 +21,7 @@ pub(super) const ELEMENTS: &str = "x-hearth-error-elements";
 pub(super) fn with<const N: usize>(mut error: S3Error, elements: [(&str, &str); N]) -> S3Error {
     let pairs = elements
         .map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC)));
+    // Harmless: percent-encoded text is a valid header value.
     if let Ok(value) = HeaderValue::from_str(&pairs.join("&")) {
         let mut headers = HeaderMap::new();
         headers.insert(ELEMENTS, value);

@@ -46,13 +46,14 @@ impl S3Frontend {
                 let started = store.node_env.clock.monotonic_ms();
                 sweep(&store, store.now()).await;
                 let space = store.space.clone();
-                // The next round repeats a failed attempt.
+                // Harmless: the panic hook reports a panic, and the next round repeats the attempt.
                 let _ = blocking::run(move || space.refill()).await;
                 let taken = store.node_env.clock.monotonic_ms().saturating_sub(started);
                 let taken = Duration::from_millis(taken);
                 // Changes of rules cannot keep the index busy for more than half of the time.
                 tokio::time::sleep(taken).await;
                 let pause = (taken * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
+                // Harmless: the timeout is the normal end of the pause.
                 let _ = tokio::time::timeout(pause, store.rules_changed.notified()).await;
             }
         };
@@ -70,8 +71,8 @@ async fn sweep(store: &Arc<Store>, now_ms: i64) {
         let names = query.query_map([settings::LIFECYCLE], |row| row.get(0))?;
         Ok(names.collect::<Result<Vec<String>, _>>()?)
     });
-    // The store has logged the error.
-    for bucket in found.await.unwrap_or_default() {
+    // Harmless: the store has logged the error, and the next sweep repeats the query.
+    for bucket in found.await.unwrap_or_else(|_| Vec::new()) {
         let sweep = Sweep { bucket, now_ms };
         if let Err(error) = sweep.run(store).await {
             warn!(bucket = sweep.bucket, %error, "lifecycle rules cannot be applied");

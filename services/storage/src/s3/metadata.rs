@@ -45,6 +45,7 @@ pub(super) fn normalize(headers: &mut HeaderMap) {
             continue;
         }
         let text = decoded(&String::from_utf8_lossy(value.as_bytes()));
+        // Harmless: an encoded word is printable ASCII.
         if let Ok(word) = HeaderValue::from_str(&as_word(&text)) {
             *value = word;
         }
@@ -97,6 +98,7 @@ pub(super) fn headers<'m>(
 ) -> HeaderMap {
     let headers = metadata.into_iter().filter_map(|(name, text)| {
         let name = HeaderName::from_bytes(format!("{PREFIX}{name}").as_bytes());
+        // Harmless: the names came from headers, and `encoded` returns printable ASCII.
         Some((name.ok()?, HeaderValue::from_str(&encoded(text)).ok()?))
     });
     headers.collect()

@@ -60,7 +60,7 @@ pub(super) fn range(
     }
     let mut start = 0;
     for part in &parts {
-        let end = start + u64::try_from(part.size).unwrap_or_default();
+        let end = start + u64::try_from(part.size).unwrap_or(0);
         if part.number == number {
             return Ok((start..end, i32::try_from(parts.len()).ok()));
         }
@@ -91,7 +91,7 @@ fn page(parts: &[Part], max: Option<i32>, marker: Option<i32>) -> GetObjectAttri
     let max = max.unwrap_or(PAGE_MAX).clamp(0, PAGE_MAX);
     let marker = marker.unwrap_or_default();
     let mut rest = parts.iter().filter(|part| part.number > marker);
-    let page = rest.by_ref().take(usize::try_from(max).unwrap_or_default());
+    let page = rest.by_ref().take(usize::try_from(max).unwrap_or(0));
     let page = page.map(|part| {
         let sum = part.sum.as_ref().map(Checksum::from).unwrap_or_default();
         ObjectPart {

@@ -147,6 +147,7 @@ impl RequestSubject {
         let (id, host_id) = (&id[..id.len().min(16)], BASE64_STANDARD.encode(&id));
         let (mut head, mut body) = response.into_parts();
         for (name, value) in [("x-amz-request-id", id), ("x-amz-id-2", &host_id)] {
+            // Harmless: the ids are hex and base64.
             if let Ok(value) = HeaderValue::from_str(value) {
                 head.headers.insert(name, value);
             }
@@ -252,7 +253,8 @@ fn reorder_like_aws(text: &str) -> String {
 pub(super) fn check_owner(parts: &Parts, owner: &str) -> S3Result<()> {
     let mut expected = EXPECTED_OWNERS.iter();
     expected.try_for_each(|name| match parts.headers.get(*name) {
-        Some(expected) => check_account(expected.to_str().unwrap_or_default(), owner),
+        // Harmless: an empty id matches no owner, so the request is rejected.
+        Some(expected) => check_account(expected.to_str().unwrap_or(""), owner),
         None => Ok(()),
     })
 }

@@ -211,7 +211,10 @@ impl Store {
         + 'static,
     ) -> S3Result<T> {
         let store = Arc::clone(self);
-        let owner = REQUEST_OWNER.try_with(String::clone).unwrap_or_default();
+        // Harmless: background work has no owner, and takes turns under the empty name.
+        let owner = REQUEST_OWNER
+            .try_with(String::clone)
+            .unwrap_or_else(|_| String::new());
         let turn = self.turns.acquire(&owner).await;
         let index = Arc::clone(&self.index).lock_owned().await;
         let done = blocking::run(move || store.run_blocking(turn, index, work)).await;

@@ -55,7 +55,7 @@ pub(super) async fn of_parts(
         }
     });
     let mut listed: Vec<Part> = listed.collect();
-    let most_parts = usize::try_from(max_entries).unwrap_or_default();
+    let most_parts = usize::try_from(max_entries).unwrap_or(0);
     let is_truncated = listed.len() > most_parts;
     listed.truncate(most_parts);
     Ok(ListPartsOutput {

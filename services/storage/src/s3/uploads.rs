@@ -382,19 +382,18 @@ pub(super) struct StoredPart {
 pub(super) fn parts(tx: &Transaction<'_>, upload: &str) -> Result<Vec<StoredPart>, StoreError> {
     let query = "SELECT number, modified, size, etag, file, sum FROM parts WHERE upload = ? ORDER BY number";
     let mut query = tx.prepare_cached(query)?;
-    let rows = query.query_map([upload], |row| {
+    let rows = query.query_and_then([upload], |row| -> Result<StoredPart, StoreError> {
+        let sum: Option<String> = row.get(5)?;
         Ok(StoredPart {
             number: row.get(0)?,
             modified: row.get(1)?,
             size: row.get(2)?,
             etag: row.get(3)?,
             file: row.get(4)?,
-            sum: row
-                .get::<_, Option<String>>(5)?
-                .and_then(|sum| serde_json::from_str(&sum).ok()),
+            sum: serde_json::from_str(sum.as_deref().unwrap_or("null"))?,
         })
     });
-    Ok(rows?.collect::<Result<_, _>>()?)
+    rows?.collect()
 }
 
 /// Removes an upload, and frees its files.
