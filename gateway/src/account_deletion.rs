@@ -46,6 +46,7 @@ pub(crate) async fn run(app: Arc<App>) {
                 platform::context(&app, &Caller::root(account.clone()), RequestInfo::default());
             let attempt = Box::pin(delete_data(&app, &cx));
             let Ok(result) = tokio::time::timeout(ATTEMPT_MAX, attempt).await else {
+                info!(%account, "deleting the account takes long, and continues in a new attempt");
                 continue;
             };
             let error = result.err().map(|failure| failure.to_string());
@@ -207,8 +208,7 @@ async fn send(app: &App, method: Method, path: &str) -> Result<Element, ApiError
         StatusCode::NOT_IMPLEMENTED if method == Method::GET => Ok(Element::default()),
         status if status.is_success() => Ok(Element::default()),
         status => {
-            let error = Element::parse(&body).unwrap_or_default();
-            let reason = error.member("Message").ok().flatten().unwrap_or_default();
+            let reason = error_message(&body).unwrap_or_default();
             Err(ApiError::service_unavailable(format!(
                 "S3: {method} {path}: {status} {reason}"
             )))
@@ -216,8 +216,15 @@ async fn send(app: &App, method: Method, path: &str) -> Result<Element, ApiError
     }
 }
 
+// Harmless: the message only adds detail to an error that is returned anyway.
+fn error_message(body: &[u8]) -> Option<String> {
+    let error = Element::parse(body).ok()?;
+    error.member("Message").ok()?.map(str::to_owned)
+}
+
 /// Returns the path that deletes an entry in a list of uploads, versions or objects.
 fn entry_path(bucket: &str, entry: &Element) -> Option<String> {
+    // Harmless: a malformed entry stays in the bucket, whose deletion then fails and is reported.
     let member = |name| entry.member(name).ok().flatten();
     let query = match (member("UploadId"), member("VersionId")) {
         (Some(id), _) => format!("?uploadId={}", proxy::encoded(id)),

@@ -404,7 +404,10 @@ impl Authenticator {
 /// Whether a page with this origin was served from this machine: from `localhost`, a subdomain of
 /// it, or a loopback address.
 fn is_local_origin(origin: &HeaderValue) -> bool {
-    let origin = Uri::try_from(origin.as_bytes()).unwrap_or_default();
+    // Harmless: an origin that is not a URL is not local, so it is denied.
+    let Ok(origin) = Uri::try_from(origin.as_bytes()) else {
+        return false;
+    };
     let host = origin.host().unwrap_or_default();
     let address = host.trim_start_matches('[').trim_end_matches(']');
     host == "localhost"

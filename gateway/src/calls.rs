@@ -45,7 +45,7 @@ pub(crate) async fn call_external(
     let (status, body) = (response.status(), response.into_body());
     let members: Map<String, Value> = match serde_json::from_slice(&body) {
         Ok(members) => members,
-        // An operation without output has no body, and an error's status is enough.
+        // Harmless: an operation without output has no body, and an error's status is enough.
         Err(_) if body.is_empty() || !status.is_success() => Map::new(),
         Err(_) => {
             let text = format!("The response to {} is not a JSON object.", call.operation);
@@ -101,6 +101,7 @@ fn audited_request(
     body: &[u8],
 ) -> Option<Box<ApiCall>> {
     if service == "s3" {
+        // Harmless: `forward` parses the request again and returns the error.
         let target = s3::S3Target::from_request(parts, None).ok()?;
         let mut call = audited_call(cx, service, &target.management_operation(&parts.method)?)?;
         call.parameters = serde_json::json!({ "bucketName": target.bucket });
@@ -120,9 +121,10 @@ async fn forward(
     body: Bytes,
 ) -> Result<Response<Bytes>, CallError> {
     let response = if service == Service::S3 {
-        if let Ok(value) = HeaderValue::from_str(&hex::encode(digest(&body))) {
-            parts.headers.insert(CONTENT_SHA256, value);
-        }
+        let value = HeaderValue::try_from(hex::encode(digest(&body)));
+        parts
+            .headers
+            .insert(CONTENT_SHA256, value.expect("a digest is ASCII"));
         let address = s3::S3Target::from_request(&parts, None)?;
         let address = Box::pin(buckets::authorize(app, cx, address, &mut parts)).await?;
         let request = Request::from_parts(parts, Body::from(body));

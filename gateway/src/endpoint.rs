@@ -54,6 +54,8 @@ impl PublicEndpoint {
         let url = url.map_err(|error| StartError::Options(OptionsError::Domain(error)))?;
         let names = cluster_names(options, url, ports.addr);
         let others = options.names.iter().chain([&options.url_domain]);
+        // Harmless: a name that is not a domain, such as an empty one, has no subdomains to
+        // certify.
         let others = others.filter_map(|name| ClusterUrl::from_domain(&host_name(name), port).ok());
         let hosts: Vec<String> = others
             .chain(names.url.clone())
@@ -206,6 +208,7 @@ impl PublicPorts {
         let Some((server, addresses)) = self.dns.take() else {
             return;
         };
+        // Harmless: the address is only a detail of the log line.
         info!(addr = ?server.udp.local_addr().ok(), ?addresses, "the gateway serves DNS");
         let (names, stop) = (Arc::clone(&endpoint.names), shutdown.token());
         // Only AWS's names are forwarded, so that the gateway is not an open resolver.

@@ -170,6 +170,7 @@ impl Gateway {
         let limit = self.limit + SHUTDOWN_SLACK;
         let served = tokio::time::timeout(limit, self.served.cancelled());
         let worked = tokio::time::timeout(SHUTDOWN_SLACK, self.worked.cancelled());
+        // Harmless: what is still running is cancelled next, and reported if it does not exit.
         let _ = tokio::join!(served, worked);
         self.shutdown.start();
         if let Err(error) = self.shutdown.wait_with_deadline(SHUTDOWN_SLACK).await {

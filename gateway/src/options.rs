@@ -497,6 +497,7 @@ pub enum OptionsError {
 /// Parses an address range, or a single address.
 pub(crate) fn parse_network(text: &str) -> Option<IpNet> {
     let single = |_| text.parse().map(|ip: IpAddr| ip.into());
+    // Harmless: `validate` rejects the options if this is `None`.
     text.parse().or_else(single).ok()
 }
 
@@ -572,6 +573,7 @@ impl Options {
             return Err(OptionsError::Proxy(invalid.clone()));
         }
         self.cluster_url(443).map_err(OptionsError::Domain)?;
+        // Harmless: the domain was checked above, and the port is unknown if the system chooses it.
         let url = self.cluster_url(self.listen.port()).ok().flatten();
         if !self.plain_http && url.as_ref().is_some_and(|url| !url.is_https) {
             return Err(OptionsError::PlainDomain);

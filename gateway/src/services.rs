@@ -250,6 +250,7 @@ impl ServiceRegistry {
     /// or the query if the body is empty.
     pub(crate) fn by_unsigned_action(&self, parts: &Parts, body: &[u8]) -> Option<&Arc<Service>> {
         let query = parts.uri.query().unwrap_or_default().as_bytes();
+        // Harmless: a request with an unreadable form needs a signature.
         let form = Form::parse(if body.is_empty() { query } else { body }).ok()?;
         let action = form.action()?;
         self.all.iter().find(|one| one.allows_unsigned(action))
@@ -280,6 +281,7 @@ pub(crate) enum ServiceNameSource {
 /// Whether the query of a request names this operation.
 fn has_action(parts: &Parts, operation: &str) -> bool {
     let form = parts.uri.query().map(|query| Form::parse(query.as_bytes()));
+    // Harmless: an unreadable query names no operation.
     let form = form.and_then(Result::ok);
     form.is_some_and(|form| form.action() == Some(operation))
 }
@@ -352,10 +354,14 @@ pub(crate) async fn flush_usage(app: Arc<App>) {
         hearth_cloudtrail::flush(&cx),
         hearth_iam::flush_last_use(&cx),
     );
-    let _ = tokio::join!(
+    // The usage writer logs its own failure.
+    let (_, flushed) = tokio::join!(
         hearth_ce::write(&cx),
         tokio::time::timeout(FLUSH_TIMEOUT, records)
     );
+    if flushed.is_err() {
+        warn!("buffered logs, audit events or uses of access keys were not stored in time");
+    }
 }
 
 /// Performs the services' pending deliveries.

@@ -81,6 +81,7 @@ pub(crate) fn caller(session: &Session, directory: &Directory) -> Option<Caller>
 }
 
 fn policies(inline: Option<&str>, arns: &[String]) -> Option<Arc<SessionPolicies>> {
+    // Harmless: `None` rejects the session.
     let inline = inline.map(Policy::parse_identity).transpose().ok()?;
     let arns = arns.to_vec();
     Some(Arc::new(SessionPolicies { inline, arns }))
@@ -89,6 +90,7 @@ fn policies(inline: Option<&str>, arns: &[String]) -> Option<Arc<SessionPolicies
 fn read(attributes: &Value) -> Option<Arc<SessionAttributes>> {
     match attributes {
         Value::Null => Some(Arc::default()),
+        // Harmless: `None` rejects the session.
         known => SessionAttributes::deserialize(known).ok().map(Arc::new),
     }
 }

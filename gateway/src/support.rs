@@ -90,7 +90,8 @@ impl SourceSupport for OfGateway {
 /// Returns only the type of a function's error. The message and stack trace are private to the
 /// account, so they appear only in the pipe's log.
 fn error_type(failure: &CallError) -> String {
-    let payload: Value = hearth_core::json::from_str(&failure.message).unwrap_or_default();
+    // Harmless: a function's error need not be JSON, and then has no type.
+    let payload: Value = hearth_core::json::from_str(&failure.message).unwrap_or(Value::Null);
     let kind = payload["errorType"].as_str().unwrap_or_default();
     kind.chars().take(100).collect()
 }

@@ -32,7 +32,8 @@ pub(super) fn reject(parts: &Parts) -> Result<(), ApiError> {
 /// header counts as signed only if all of them name it.
 fn signed_lists(parts: &Parts) -> Vec<String> {
     if let Some(header) = parts.headers.get(AUTHORIZATION) {
-        let lists = header.to_str().unwrap_or_default().split("SignedHeaders=");
+        // Harmless: without a list, no header counts as signed.
+        let lists = header.to_str().unwrap_or("").split("SignedHeaders=");
         let lists = lists.skip(1).filter_map(|rest| rest.split(',').next());
         return lists.map(|list| list.trim().to_owned()).collect();
     }

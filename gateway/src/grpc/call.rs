@@ -165,6 +165,7 @@ impl Call {
 
     fn rejection(&self, error: &ApiError) -> Status {
         let mut status = status(error);
+        // Harmless: the gateway generates request ids, which are ASCII.
         if let Ok(id) = self.request_id.parse() {
             status.metadata_mut().insert(REQUEST_ID_KEY, id);
         }

@@ -72,7 +72,7 @@ impl Service for InvocationService {
             has_payload: false,
         };
         Ok(Response::new(
-            events.convert(move |event| Ok(converter.parts(event))),
+            events.convert(move |event| converter.parts(event)),
         ))
     }
 }
@@ -94,7 +94,8 @@ fn header(headers: &HeaderMap, name: &str) -> String {
 }
 
 fn log_tail(base64: &str) -> String {
-    String::from_utf8_lossy(&STANDARD.decode(base64).unwrap_or_default()).into_owned()
+    // Harmless: this process encoded the log, so it is valid base64.
+    String::from_utf8_lossy(&STANDARD.decode(base64).unwrap_or_else(|_| Vec::new())).into_owned()
 }
 
 /// The converter of a streamed response's events.
@@ -105,12 +106,12 @@ struct PartConverter {
 }
 
 impl PartConverter {
-    fn parts(&mut self, event: Event) -> Vec<pb::InvokeStreamPart> {
+    fn parts(&mut self, event: Event) -> Result<Vec<pb::InvokeStreamPart>, Status> {
         let parts = if event.name == "PayloadChunk" {
             self.has_payload = true;
             split_payload(event.payload)
         } else {
-            let complete = event.json();
+            let complete = event.json()?;
             let error_details = text(&complete["ErrorDetails"]);
             let mut parts = Vec::new();
             if !self.has_payload {
@@ -126,7 +127,7 @@ impl PartConverter {
             parts
         };
         let message = |part| pb::InvokeStreamPart { part: Some(part) };
-        parts.into_iter().map(message).collect()
+        Ok(parts.into_iter().map(message).collect())
     }
 }
 

@@ -62,12 +62,12 @@ impl Service for LogsService {
 }
 
 fn tail_responses(event: &Event) -> Result<Vec<pb::TailLogsResponse>, Status> {
-    let output = event.json();
+    let message = || event.json().map(|output| text(&output["message"]));
     match event.name.as_str() {
         "initial-response" => Ok(Vec::new()),
-        "sessionStart" | "sessionUpdate" => Ok(split_update(&output)),
-        "SessionTimeoutException" => Err(Status::deadline_exceeded(text(&output["message"]))),
-        _ => Err(Status::unavailable(text(&output["message"]))),
+        "sessionStart" | "sessionUpdate" => Ok(split_update(&event.json()?)),
+        "SessionTimeoutException" => Err(Status::deadline_exceeded(message()?)),
+        _ => Err(Status::unavailable(message()?)),
     }
 }
 

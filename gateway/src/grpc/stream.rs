@@ -43,8 +43,9 @@ pub(super) struct Event {
 }
 
 impl Event {
-    pub(super) fn json(&self) -> Value {
-        serde_json::from_slice(&self.payload).unwrap_or_default()
+    pub(super) fn json(&self) -> Result<Value, Status> {
+        serde_json::from_slice(&self.payload)
+            .map_err(|_| Status::internal("An event of the stream is not JSON."))
     }
 }
 
@@ -91,6 +92,7 @@ impl EventStream {
             let frame = tokio::select! {
                 // A check that is due comes first, so that a busy stream cannot delay it.
                 biased;
+                // Harmless: a tick is not an error.
                 _ = self.ticks.tick() => None,
                 frame = self.body.frame() => Some(frame),
             };
@@ -108,8 +110,9 @@ impl EventStream {
                 }
                 Some(None) => return Ok(None),
                 Some(Some(frame)) => {
-                    let data = frame?.into_data().unwrap_or_default();
-                    self.buffer.extend_from_slice(&data);
+                    if let Some(data) = frame?.data_ref() {
+                        self.buffer.extend_from_slice(data);
+                    }
                 }
             }
         }
@@ -126,6 +129,7 @@ fn decode(buffer: &mut BytesMut) -> Option<Event> {
     // A header has the length of its name, the name, a type, the length of its value and the value.
     let name_bytes = usize::from(*message.get(PRELUDE_BYTES)?);
     let mut value = message.get(PRELUDE_BYTES + name_bytes + 2..payload.start)?;
+    // Harmless: this process encoded the message, so its first header is complete.
     let length = usize::from(value.try_get_u16().ok()?);
     let name = String::from_utf8_lossy(value.get(..length)?).into_owned();
     let payload = buffer.split_to(total).freeze().slice(payload);

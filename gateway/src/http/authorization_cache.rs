@@ -94,7 +94,7 @@ impl AuthorizationCache {
         if let Identity::User { id, .. } | Identity::Role { id, .. } = &key.caller.identity {
             id.hash(&mut hasher);
         }
-        let index = usize::try_from(hasher.finish() % SLOTS as u64).unwrap_or_default();
+        let index = usize::try_from(hasher.finish() % SLOTS as u64).unwrap_or(0);
         self.0[index].lock()
     }
 }

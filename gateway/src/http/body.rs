@@ -142,6 +142,7 @@ async fn read_frames(
         .map_err(|_| BodyError::Slow)?
     {
         let frame = frame.map_err(|_| BodyError::Truncated)?;
+        // Harmless: the other frames are trailers, which are not part of the body.
         let Ok(data) = frame.into_data() else {
             continue;
         };
@@ -157,7 +158,7 @@ async fn read_frames(
             // Most bodies come in one frame and are not copied.
             None if bytes.is_empty() => bytes = data,
             None => {
-                let rest = usize::try_from(body.size_hint().lower()).unwrap_or_default();
+                let rest = usize::try_from(body.size_hint().lower()).unwrap_or(0);
                 let mut buffer =
                     BytesMut::with_capacity(so_far + data.len() + rest.min(limits.max_bytes));
                 buffer.extend_from_slice(&bytes);
@@ -234,6 +235,7 @@ pub(super) async fn drain(body: &mut impl RequestBody, slot: &BudgetShare) -> bo
             let frame = match tokio::time::timeout(DRAIN_IDLE, body.frame()).await {
                 Ok(Some(Ok(frame))) => frame,
                 Ok(None) => return true,
+                // Harmless: the request is already rejected, and the caller closes the connection.
                 Ok(Some(Err(_))) | Err(_) => return false,
             };
             let length = frame.data_ref().map_or(0, |data| data.len() as u64);
@@ -243,6 +245,7 @@ pub(super) async fn drain(body: &mut impl RequestBody, slot: &BudgetShare) -> bo
             }
         }
     };
+    // Harmless: the result says that the body was not drained.
     tokio::time::timeout(DRAIN_TIMEOUT, draining)
         .await
         .unwrap_or(false)

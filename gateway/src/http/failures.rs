@@ -83,7 +83,7 @@ pub(super) fn with_cause(
 
 /// Records a failure that may lead to a server error. The text must not contain a payload.
 pub(crate) fn note(cause: impl FnOnce() -> String) {
-    // Outside `with_cause` there is nothing to record, because the caller returns the error itself.
+    // Harmless: outside `with_cause`, the caller returns the error itself.
     let _ = LAST_FAILURE.try_with(|last| last.set(Some(cause())));
 }
 

@@ -78,7 +78,7 @@ async fn streamed(app: &Arc<App>, cx: &Context, response: Response<Bytes>) -> Ha
             failures::note(|| error.log_text());
             None
         }),
-        // The platform has noted the cause.
+        // Harmless: the platform has noted the cause.
         Err(_) => None,
     };
     let Some(mut response) = written else {
@@ -158,6 +158,7 @@ pub(super) async fn handle(
             }
             handled
         }
+        // Harmless: the panic hook has printed the message, and the client gets an error.
         Err(_) => {
             failures::note(|| "the frontend panicked".to_owned());
             reject(

@@ -67,6 +67,7 @@ pub(super) async fn serve(request: ClientRequest) -> Response<OutgoingBody> {
         request.extensions_mut().insert(call);
     }
     let request = request.map(|body| LimitedBody::new(body, &app.options, taken));
+    // Harmless: the error type is `Infallible`.
     let Ok(response) = grpc.clone().call(request).await;
     response.map(|body| OutgoingBody::new(Either::Right(body), exchange, Some(available), &memory))
 }

@@ -79,6 +79,7 @@ impl VerifiedInvocation<'_> {
             account: self.caller.account.clone(),
         };
         let name = members.named.get("FunctionName").and_then(Value::as_str);
+        // Harmless: without a function, the decision is not cached. The handler rejects the name.
         let function = name.and_then(|name| FunctionRef::resolve(name, None, &scope).ok());
         let function = function.map(|function| FunctionKey::new(&function.account, &function.name));
         let record = function
@@ -248,8 +249,7 @@ pub(super) fn respond<B>(status: StatusCode, request_id: &str, body: B) -> Respo
 }
 
 pub(super) fn insert(headers: &mut HeaderMap, name: HeaderName, value: &str) {
-    // Invalid values can be ignored, because Hearth generates all values itself: ids, numbers and
-    // base64.
+    // Harmless: Hearth generates all values itself: ids, numbers and base64.
     if let Ok(value) = HeaderValue::from_str(value) {
         headers.insert(name, value);
     }

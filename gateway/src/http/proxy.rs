@@ -115,6 +115,7 @@ async fn browser_request(
     request_info: &RequestInfo,
     audit: &mut AuditRecord,
 ) -> Option<Response<Body>> {
+    // Harmless: the request then takes the ordinary path, which parses it again and rejects it.
     let address = address(app, head)
         .ok()
         .filter(|_| public::is_unsigned(head))?;
@@ -348,6 +349,7 @@ async fn prepare(
         if let Some(call) = audit.call.as_mut().filter(|_| !address.bucket.is_empty()) {
             call.parameters = serde_json::json!({ "bucketName": address.bucket });
             if !address.creates_bucket(&parts.method) {
+                // Harmless: authorization repeats the lookup and returns its error.
                 call.bucket_owner = proxy::bucket_owners::find(&**app, &address.bucket)
                     .await
                     .ok();
@@ -360,6 +362,7 @@ async fn prepare(
 
 /// Sets the `x-amz-content-sha256` header to the digest of the body.
 fn declare_digest(parts: &mut Parts, digest: &str) {
+    // Harmless: callers pass a hex digest or a constant.
     if let Ok(value) = HeaderValue::from_str(digest) {
         parts.headers.insert(CONTENT_SHA256, value);
     }
@@ -383,6 +386,7 @@ fn unframe(parts: &mut Parts) {
         .map(str::trim)
         .filter(|one| !one.is_empty() && *one != "aws-chunked")
         .collect();
+    // Harmless: the parts come from a valid header.
     if let Ok(value) = HeaderValue::from_str(&others.join(","))
         && !others.is_empty()
     {
@@ -442,7 +446,7 @@ impl hyper::body::Body for ForwardedBody {
                     .is_some_and(|chunks| !chunks.is_complete());
                 return Poll::Ready(is_cut.then_some(Err(ForwardError::Cut)));
             };
-            // HTTP trailers are not part of the object.
+            // Harmless: the other frames are HTTP trailers, which are not part of the object.
             let Ok(data) = frame.into_data() else {
                 continue;
             };

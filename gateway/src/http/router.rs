@@ -147,6 +147,7 @@ fn route_resource(
 fn route_bucket(app: &App, parts: &mut Parts) -> Result<Destination, HostRejection> {
     legacy::add_service_scope(parts);
     let target = match sigv4::claimed_service(parts).as_deref() {
+        // Harmless: the request is rejected below.
         Some("s3") => proxy::find_target(app, parts, UnmodeledService::s3()).ok(),
         _ if hosts::is_api_call(parts) => return Ok(route_api_call(app, parts)),
         _ => proxy::find_unsigned_s3(app, parts),

@@ -223,7 +223,7 @@ async fn serve(
     let connection = Arc::new(connection);
     let service = service_fn(move |mut request: Request<Incoming>| {
         if request.version() >= Version::HTTP_2 {
-            // Ignore the error, which only means that an earlier request already set the flag.
+            // Harmless: the error means that an earlier request has set the flag.
             let _ = speaks_http2.set(());
         }
         let (connection, in_request) = (Arc::clone(&connection), in_request.clone());
@@ -259,6 +259,7 @@ async fn serve(
             completed = serving.as_mut() => break Some(completed),
             () = token.cancelled() => {
                 serving.as_mut().graceful_shutdown();
+                // Harmless: `None` stands for a connection that is closed at the shutdown timeout.
                 break tokio::time::timeout(last_minute, serving).await.ok();
             }
             () = wait_for_graceful_close(&is_http2, &drain), if !is_draining => {

@@ -193,6 +193,7 @@ fn content(
 
 /// Returns the name of the operation, for the audit log.
 fn name(route: Option<&Result<Route, ApiError>>) -> Option<&'static str> {
+    // Harmless: the request returns the routing error itself.
     Some(route?.as_ref().ok()?.operation.name)
 }
 
@@ -242,6 +243,7 @@ async fn respond(
     };
     app.tasks
         .spawn("request to a service", handler.in_current_span());
+    // Harmless: the closed channel becomes an error for the client.
     let reply = reply.await.unwrap_or_else(|_| {
         let text = "The handler terminated without a response.";
         Err(ApiError::internal_failure(text))
@@ -267,6 +269,7 @@ async fn call_handler(
     members: InputMembers,
 ) -> Result<SerializedOutput, ApiError> {
     let call = AssertUnwindSafe(service.call(cx, operation.name, members));
+    // Harmless: the panic is logged, and becomes an error for the client.
     call.catch_unwind().await.unwrap_or_else(|_| {
         error!(operation = operation.name, "a handler panicked");
         Err(ApiError::internal_failure("The handler panicked."))
@@ -287,6 +290,7 @@ fn streamed(
     let mut response = Response::new(Either::Right(body));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
+    // Harmless: the gateway generates request ids, which are ASCII.
     if let Ok(id) = HeaderValue::from_str(request_id) {
         headers.insert("x-amzn-requestid", id);
     }

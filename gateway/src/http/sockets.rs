@@ -92,6 +92,7 @@ pub(super) fn upgrade_if_accepted(
     let headers = reply.headers_mut();
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+    // Harmless: base64 is a valid header value.
     if let Ok(key) = HeaderValue::try_from(derive_accept_key(key.as_bytes())) {
         headers.insert(SEC_WEBSOCKET_ACCEPT, key);
     }
@@ -134,8 +135,7 @@ async fn serve_socket(
         let stream = WebSocketStream::from_raw_socket(connection, Role::Server, Some(config));
         let forwarding = forward_messages(&app, stream.await, to_service, from_service);
         let forwarding = slot.evicted().run_until_cancelled(Box::pin(forwarding));
-        // Ignore the timeout error, which only means that the connection has reached its maximum
-        // lifetime.
+        // Harmless: the timeout means that the connection has reached its maximum lifetime.
         let _ = timeout(LIFE_MAX, forwarding).await;
     };
     // A panic in a service closes this connection and nothing else.
@@ -159,6 +159,7 @@ async fn forward_messages(
             let frame = match timeout(IDLE_TIMEOUT, stream.next()).await {
                 Ok(Some(Ok(frame))) => frame,
                 Ok(Some(Err(_)) | None) => return,
+                // Harmless: the timeout only starts the check for an idle connection.
                 Err(_) => {
                     let silent = app.now().0.saturating_sub(last_ms.load(Relaxed));
                     if Duration::from_millis(silent) >= IDLE_TIMEOUT {
@@ -195,7 +196,8 @@ async fn forward_messages(
             code: CloseCode::Normal,
             reason: Utf8Bytes::from_static("Connection Closed Normally"),
         };
-        // The client responds with a close frame, which ends the read loop.
+        // Harmless: the connection closes in any case. Normally the client's close frame ends the
+        // read loop.
         let _ = timeout(SEND_TIMEOUT, sink.send(Frame::Close(Some(end)))).await;
         sleep(SEND_TIMEOUT).await;
     };

@@ -37,6 +37,7 @@ pub(super) fn resolve(
         }
         match HeaderValue::try_from(chain.join(", ")) {
             Ok(rest) if !rest.is_empty() => headers.insert(FORWARDED_FOR, rest),
+            // Harmless: the entries come from valid headers, and a missing header grants nothing.
             Ok(_) | Err(_) => headers.remove(FORWARDED_FOR),
         };
     } else {
@@ -61,6 +62,7 @@ fn entries(headers: &HeaderMap, name: &str) -> Vec<String> {
 /// Parses an address, which some proxies send with a port.
 fn parse_ip(entry: &str) -> Option<IpAddr> {
     let with_port = |_| entry.parse().map(|addr: SocketAddr| addr.ip());
+    // Harmless: an entry that is not an address is not trusted.
     let ip: IpAddr = entry.parse().or_else(with_port).ok()?;
     Some(ip.to_canonical())
 }

@@ -116,6 +116,7 @@ pub(super) async fn handle(
     };
     let mut response = without_forbidden_body(parts.version, &parts.method, response);
     let headers = response.headers_mut();
+    // Harmless: the gateway generates request ids, which are ASCII.
     if let Ok(id) = HeaderValue::from_str(request_id) {
         headers.insert(REQUEST_ID, id);
     }

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _};
 use hearth_core::control::{ControlReply, ControlRequest};
+use hearth_node::telemetry::admit_log_line;
 use reqwest::Url;
 use tokio::time::timeout;
+use tracing::info;
 
 use super::OutboundClient;
 use super::filter::is_public;
@@ -40,8 +42,13 @@ pub(super) async fn watch(app: Arc<App>) {
 /// Updates the filter. `nodes` keeps the last known nodes while no controller responds.
 async fn refresh(app: &App, nodes: &mut Vec<String>) {
     let status = app.controllers.execute(&ControlRequest::ClusterStatus);
-    if let Ok(Ok(ControlReply::Cluster(cluster))) = timeout(LOOKUP_TIMEOUT, status).await {
-        *nodes = cluster.nodes.into_iter().map(|node| node.addr).collect();
+    match timeout(LOOKUP_TIMEOUT, status).await {
+        Ok(Ok(ControlReply::Cluster(cluster))) => {
+            *nodes = cluster.nodes.into_iter().map(|node| node.addr).collect();
+        }
+        Ok(Ok(_)) => info!("the outbound filter got an unexpected response from a controller"),
+        Ok(Err(error)) => info!(%error, "the outbound filter keeps its last list of nodes"),
+        Err(error) => info!(%error, "the outbound filter keeps its last list of nodes"),
     }
     let (options, web) = (&app.options, OutboundClient::from_app(app));
     let mut internal = resolve(options.outbound_denied.clone()).await;
@@ -79,10 +86,18 @@ async fn refresh(app: &App, nodes: &mut Vec<String>) {
 /// Returns the addresses of `host:port` names. A name that does not resolve has none.
 pub(super) async fn resolve(names: Vec<String>) -> Vec<SocketAddr> {
     let lookups = futures::stream::iter(names).map(|name| async move {
-        match timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(name)).await {
-            Ok(Ok(found)) => found.collect(),
-            Ok(Err(_)) | Err(_) => Vec::new(),
+        let error = match timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(name.clone())).await {
+            Ok(Ok(found)) => return found.collect::<Vec<_>>(),
+            Ok(Err(error)) => error,
+            Err(elapsed) => elapsed.into(),
+        };
+        // An option that is not set is empty.
+        if !name.is_empty()
+            && let Some(suppressed) = admit_log_line("outbound filter")
+        {
+            info!(name, %error, suppressed, "the outbound filter cannot resolve a host name");
         }
+        Vec::new()
     });
     lookups.buffer_unordered(LOOKUPS_AT_A_TIME).concat().await
 }

@@ -107,7 +107,8 @@ impl OutboundClient {
     /// Records the address by which other gateways reach this one, and the ports that it listens on.
     /// The first one is the client port.
     pub(crate) fn set_address(&self, address: String, ports: Vec<SocketAddr>) {
-        // A second call can be ignored, because the gateway's addresses never change.
+        // Harmless: a second call has the same values, because the gateway's addresses never
+        // change.
         let _ = self.listener.set((address, ports));
     }
 
@@ -220,6 +221,7 @@ impl OutboundClient {
         }
         // Check a literal IP address here, because it bypasses the filtering resolver. The URL
         // parser has already normalized forms such as `http://2130706433` to `127.0.0.1`.
+        // Harmless: any other host is a name, which the resolver filters.
         if let Ok(address) = host.trim_matches(['[', ']']).parse()
             && !lock(&self.filter).allows(SocketAddr::new(address, port), is_local)
         {
@@ -227,6 +229,8 @@ impl OutboundClient {
         }
         // As on AWS, the system's CAs are trusted as well as the thumbprints.
         let response = match trusted.zip(request.try_clone()) {
+            // Harmless: the request is repeated below with the system's CAs, which returns its own
+            // error.
             Some((trusted, copy)) => self.send_trusting(trusted, port, copy).await.ok(),
             None => None,
         };

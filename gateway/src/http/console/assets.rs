@@ -65,19 +65,27 @@ impl Assets {
             .header(VARY, "accept-encoding, authorization");
         if request.get_all(ACCEPT_ENCODING).iter().any(accepts_gzip) {
             let response = response.header(CONTENT_ENCODING, "gzip");
+            // Harmless: all headers are constants.
             return response.body(asset.gzip.clone()).ok();
         }
         let plain = asset.plain.get_or_init(|| {
             let mut plain = Vec::new();
-            GzDecoder::new(&*asset.gzip).read_to_end(&mut plain).ok()?;
+            GzDecoder::new(&*asset.gzip)
+                .read_to_end(&mut plain)
+                .inspect_err(
+                    |error| tracing::warn!(name, %error, "a file of the console is damaged"),
+                )
+                .ok()?;
             Some(plain.into())
         });
+        // Harmless: all headers are constants.
         response.body(plain.clone()?).ok()
     }
 }
 
 fn accepts_gzip(header: &HeaderValue) -> bool {
-    header.to_str().unwrap_or_default().split(',').any(|entry| {
+    // Harmless: a client with an unreadable header gets the uncompressed file.
+    header.to_str().unwrap_or("").split(',').any(|entry| {
         let (coding, weight) = entry.split_once(';').unwrap_or((entry, "q=1"));
         coding.trim() == "gzip" && weight.contains(|digit| matches!(digit, '1'..='9'))
     })

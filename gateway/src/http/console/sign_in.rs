@@ -192,6 +192,8 @@ async fn redeem(
     let cx = platform::context(app, &anonymous, RequestInfo::default());
     let content = sign_in::redeem(&cx, &request.code).await?;
     let found = content.and_then(|content| {
+        // Harmless: unreadable credentials are rejected like an expired link. The parser's error
+        // could quote them.
         let found: SessionCredentials = serde_json::from_slice(&content).ok()?;
         let vault = &app.iam.vaults.sessions;
         let session = Session::open(&found.access_key_id, &found.session_token, vault)?;

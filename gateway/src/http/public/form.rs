@@ -135,6 +135,7 @@ impl FormRequest<'_> {
     }
 
     fn success(&self, fields: &FormFields, key: &str, mut headers: HeaderMap) -> Response<Body> {
+        // Harmless: the object is stored already, and entity tags are ASCII.
         let etag = headers
             .get(ETAG)
             .and_then(|value| value.to_str().ok())
@@ -190,6 +191,7 @@ impl FormRequest<'_> {
     /// Returns the CORS headers for the response to a form upload. The S3 server never sees the
     /// browser's POST, so the gateway sends it a preflight request to have the bucket's CORS rules
     /// evaluated.
+    // Harmless: without CORS headers, a browser only hides the response from the page.
     pub(in crate::http) async fn cors_headers(&self) -> Option<HeaderMap> {
         let headers = HeaderMap::from_iter([
             (ORIGIN, self.head.headers.get(ORIGIN)?.clone()),

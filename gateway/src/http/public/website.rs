@@ -107,6 +107,7 @@ impl WebsiteRequest<'_> {
         if let Some((status, location)) = self.website.redirect(request, Some(error.status())) {
             return redirect(status, location.as_bytes());
         }
+        // Harmless: if the error page cannot be read, the client gets the original error.
         if let Some(key) = self.website.error_key()
             && let Ok(mut response) = self.object(key, HeaderMap::new()).await
         {
