@@ -72,8 +72,9 @@ pub(crate) async fn read(
 async fn tags_of(cx: Context, arn: String) -> Result<(String, Tags), CallError> {
     let tags = match cx.send(&ListTags { resource: &arn }).await {
         Ok(response) => response.tags,
-        Err(failure) if failure.is_retryable() => return Err(failure),
-        Err(_) => Tags::new(),
+        // The functions of a suspended or deleted account cannot be read either.
+        Err(failure) if failure.is_not_found() || failure.status == 403 => Tags::new(),
+        Err(failure) => return Err(failure),
     };
     Ok((arn, tags))
 }

@@ -10,7 +10,7 @@ use hearth_core::ids::NodeId;
 use hearth_core::usage::{Query, UsageRecord, merge};
 use hearth_kit::{BackgroundTaskFuture, Context, Error, UsageBuffer};
 use hearth_proto::internal::v1 as pb;
-use tracing::{debug, warn};
+use tracing::{info, warn};
 
 use crate::invalid;
 
@@ -51,14 +51,13 @@ pub async fn write(cx: &Context) -> bool {
 
 /// Sends usage to a worker, and returns whether the worker accepted it.
 async fn send(cx: &Context, worker: NodeId, client: &mut Client, part: &[UsageRecord]) -> bool {
-    // Usage always serializes to JSON.
-    let used = serde_json::to_vec(part).unwrap_or_default();
+    let used = serde_json::to_vec(part).expect("usage has only strings and numbers");
     let request = pb::AddUsageRequest {
         records: used.into(),
     };
     let response = with_deadline(cx, client.add_usage(request)).await;
     let response =
-        response.inspect_err(|status| debug!(%worker, %status, "a worker took no usage"));
+        response.inspect_err(|status| info!(%worker, %status, "a worker did not accept usage"));
     response.is_ok()
 }
 

@@ -10,7 +10,7 @@ use hearth_kit::{BackgroundTaskFuture, Context};
 use hearth_logs::InputLogEvent;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
-use tracing::debug;
+use tracing::info;
 
 use crate::event::{ApiCall, CallOutcome, is_data_event};
 use crate::log_group;
@@ -120,7 +120,7 @@ impl AuditBuffer {
             let event = InputLogEvent {
                 timestamp: outcome.unix_ms.cast_signed(),
                 message: serde_json::to_string(&call.to_event(outcome, account))
-                    .unwrap_or_default(),
+                    .expect("an event has only strings and JSON values"),
             };
             has_room &= self.queues().push(account, event);
         }
@@ -149,7 +149,7 @@ impl AuditBuffer {
         };
         match &written {
             Ok(()) => self.queues().remove(&account, count),
-            Err(error) => debug!(%account, %error, "audit events were not stored yet"),
+            Err(error) => info!(%account, %error, "audit events were not stored yet"),
         }
         written.is_ok()
     }

@@ -242,7 +242,8 @@ fn shortened(text: &str) -> String {
 
 fn date(unix_ms: u64) -> String {
     let time = timestamp(unix_ms / 1_000 * 1_000).0;
-    time.format(&Rfc3339).unwrap_or_default()
+    time.format(&Rfc3339)
+        .expect("a timestamp is between the years 1970 and 9999")
 }
 
 /// Removes the null members of an object.
@@ -278,7 +279,9 @@ impl ApiCall {
 
     /// Records the resource that a JSON request names, for a service without a model.
     pub fn set_resource_names(&mut self, body: &[u8]) {
-        let input: Value = hearth_core::json::from_slice(body).unwrap_or_default();
+        // Harmless: the call is recorded without names, and the server rejects a body that is not
+        // JSON.
+        let input: Value = hearth_core::json::from_slice(body).unwrap_or(Value::Null);
         let name = |member: &str| input[member].as_str().map(shortened);
         self.parameters = without_nulls(json!({
             "tableName": name("TableName"),
@@ -327,6 +330,7 @@ impl ApiCall {
             "sqs" => name.rsplit('/').nth(1),
             _ => Some(hearth_core::Arn::parse(name)?.account),
         });
+        // Harmless: a name without an account id has no other owner.
         let mut owners = ids
             .filter_map(|id| id.parse().ok())
             .chain(self.bucket_owner.clone());

@@ -64,7 +64,7 @@ pub(crate) async fn lookup(
         for event in page.events.into_iter().flatten() {
             // A write that timed out and was repeated has stored its events twice.
             let is_new = |new: &Event| events.iter().all(|known| known.event_id != new.event_id);
-            let event = read(&event, term.as_ref()).filter(is_new);
+            let event = read(&event, parse(&event)?, term.as_ref()).filter(is_new);
             events.extend(event);
         }
         response.next_token = page.next_token;
@@ -93,9 +93,18 @@ fn from_logs(error: ApiError) -> ApiError {
     error
 }
 
+/// Parses a stored event. A damaged one is an error, because an audit log must not hide a gap.
+fn parse(event: &FilteredLogEvent) -> Result<StoredEvent, ApiError> {
+    hearth_core::json::from_str(event.message.as_deref().unwrap_or("")).map_err(|_| {
+        let seconds = event.timestamp.unwrap_or(0) / 1_000;
+        ApiError::internal_failure(format!(
+            "The event at Unix time {seconds} is damaged. Use a time range without that second."
+        ))
+    })
+}
+
 /// Converts a stored event, if it has the term. The filter also finds a term in a caller's input.
-fn read(event: &FilteredLogEvent, term: Option<&String>) -> Option<Event> {
-    let stored: StoredEvent = hearth_core::json::from_str(event.message.as_ref()?).ok()?;
+fn read(event: &FilteredLogEvent, stored: StoredEvent, term: Option<&String>) -> Option<Event> {
     if term.is_some_and(|term| !stored.terms.contains(term)) {
         return None;
     }
@@ -117,4 +126,19 @@ fn read(event: &FilteredLogEvent, term: Option<&String>) -> Option<Event> {
         username: stored.username,
         resources: Some(stored.resources.into_iter().map(resource).collect()),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_event_is_an_error_that_names_its_time() {
+        let event = FilteredLogEvent {
+            message: Some("{".to_owned()),
+            timestamp: Some(1_234_000),
+            ..FilteredLogEvent::default()
+        };
+        assert!(parse(&event).is_err_and(|error| error.message().contains("1234")));
+    }
 }

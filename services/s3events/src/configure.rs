@@ -42,7 +42,7 @@ pub async fn configure(cx: &Context, head: &Parts, bucket: &str, body: &[u8]) ->
 
 /// S3's response to GetBucketLocation. It is parsed as a struct, because a plain string would yield
 /// the line break after the XML declaration instead of the region.
-#[derive(Default, Deserialize)]
+#[derive(Deserialize)]
 struct BucketLocation {
     #[serde(rename = "$text", default)]
     region: String,
@@ -64,7 +64,10 @@ async fn region(cx: &Context, head: &Parts, bucket: &str) -> Result<String, Box<
         return Err(Box::new(response));
     }
     let text = String::from_utf8_lossy(response.body());
-    let location: BucketLocation = quick_xml::de::from_str(&text).unwrap_or_default();
+    let location: BucketLocation = quick_xml::de::from_str(&text).map_err(|error| {
+        let text = format!("The S3 server's location of the bucket cannot be read: {error}");
+        rejected(hearth_kit::Error::internal_failure(text).into())
+    })?;
     // "Buckets in Region us-east-1 have a LocationConstraint of null."
     Ok(if location.region.is_empty() {
         "us-east-1".to_owned()

@@ -151,7 +151,11 @@ async fn restoration(cx: &Context, name: &str, attempt: &DeliveryAttempt) -> Del
         (Err(error), _) => return DeliveryOutcome::unreadable(&error),
     };
     let version = event.object.version.as_deref();
-    let object = follow::object(cx, name, &event.key, version).await;
+    let object = match follow::object(cx, name, &event.key, version).await {
+        Ok(object) => object,
+        Err(error) if attempt.age >= RESTORATION_MAX => return failed(error.to_string()),
+        Err(error) => return DeliveryOutcome::interrupted(after, error),
+    };
     if object
         .as_ref()
         .is_some_and(|object| object.restored_until_ms.is_some())
@@ -169,7 +173,7 @@ async fn restoration(cx: &Context, name: &str, attempt: &DeliveryAttempt) -> Del
         }
     }
     if attempt.age >= RESTORATION_MAX {
-        return failed("The restoration did not end.".to_owned());
+        return failed("The restore did not complete in time.".to_owned());
     }
     DeliveryOutcome::Again { after }
 }
@@ -238,7 +242,7 @@ pub(crate) async fn test(cx: &Context, bucket: &str, target: &str) -> Result<(),
         let service = cx.as_service_principal(S3, &crate::arn(bucket));
         return match service.send(&Invoke::dry_run(target)).await {
             Err(failure) if failure.status == 403 || failure.is_not_found() => Err(failure),
-            // Other errors are accepted: a function that cannot run yet gets its events later.
+            // Harmless: a function that cannot run yet gets its events later.
             Ok(_) | Err(_) => Ok(()),
         };
     }

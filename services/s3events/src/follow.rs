@@ -7,7 +7,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use hearth_kit::{Context, Error};
+use hearth_kit::{CallError, Context, Error};
 use http::header::{CONTENT_LENGTH, ETAG, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response};
@@ -135,6 +135,7 @@ impl TrackedRequest {
             key: key.to_owned(),
             change,
             version: version(head).map(str::to_owned),
+            // Harmless: without a length, S3 is asked for the size of the object.
             length: text(CONTENT_LENGTH).and_then(|length| length.parse().ok()),
             trace: text(TRACE).unwrap_or_default().to_owned(),
             acl: None,
@@ -187,6 +188,7 @@ impl TrackedRequest {
         Ok(body)
     }
 
+    // Harmless: if the ACL is unknown, it counts as changed, so the event is delivered.
     async fn acl(&self, cx: &Context) -> Option<Bytes> {
         let (_, body) = query_object(
             cx,
@@ -196,7 +198,8 @@ impl TrackedRequest {
             self.of_version(),
             "acl",
         )
-        .await?;
+        .await
+        .ok()??;
         Some(body)
     }
 
@@ -285,7 +288,8 @@ impl TrackedRequest {
             _ => {}
         }
         let now = object(cx, &self.name, &self.key, known.version.as_deref()).await;
-        Some((event, now.unwrap_or(known)))
+        // Harmless: the change has happened, so its event is delivered with what is known.
+        Some((event, now.ok().flatten().unwrap_or(known)))
     }
 
     async fn hand_over(&self, cx: &Context, event: ObjectEvent) -> Result<(), Error> {
@@ -365,22 +369,24 @@ fn text(headers: &HeaderMap, name: &str) -> Option<String> {
     Some(headers.get(name)?.to_str().ok()?.to_owned())
 }
 
-/// Returns an object as it is now.
+/// Returns an object as it is now, if it exists.
 pub(crate) async fn object(
     cx: &Context,
     bucket: &str,
     key: &str,
     version: Option<&str>,
-) -> Option<ObjectState> {
-    let (headers, _) = query_object(cx, Method::HEAD, bucket, key, version, "").await?;
+) -> Result<Option<ObjectState>, CallError> {
+    let Some((headers, _)) = query_object(cx, Method::HEAD, bucket, key, version, "").await? else {
+        return Ok(None);
+    };
     let text = |name: &str| text(&headers, name);
-    Some(ObjectState {
+    Ok(Some(ObjectState {
         size: text(CONTENT_LENGTH.as_str()).and_then(|length| length.parse().ok()),
         etag: text(ETAG.as_str()).map(|etag| etag.trim_matches('"').to_owned()),
         version: text("x-amz-version-id").filter(|version| version != "null"),
         storage_class: text("x-amz-storage-class"),
         restored_until_ms: text("x-amz-restore").and_then(|restore| expiry(&restore)),
-    })
+    }))
 }
 
 /// Returns the time in `ongoing-request="false", expiry-date="Fri, 21 Dec 2012 00:00:00 GMT"`.
@@ -402,7 +408,7 @@ async fn query_object(
     key: &str,
     version: Option<&str>,
     subresource: &str,
-) -> Option<(HeaderMap, Bytes)> {
+) -> Result<Option<(HeaderMap, Bytes)>, CallError> {
     let version = version.map(|version| format!("versionId={version}"));
     let query = [Some(subresource), version.as_deref()];
     let query: Vec<&str> = query
@@ -414,10 +420,15 @@ async fn query_object(
     let request = Request::builder()
         .method(method)
         .uri(format!("/{bucket}/{key}?{}", query.join("&")));
-    let request = request.body(Bytes::new()).ok()?;
+    let request = request.body(Bytes::new());
+    let request = request.map_err(|error| Error::internal_failure(error.to_string()))?;
     let owner = crate::deliver::reader(cx, bucket);
-    let response = cx.platform.send(&owner, "s3", request).await.ok()?;
-    let is_found = response.status().is_success();
+    let response = cx.platform.send(&owner, "s3", request).await?;
+    let status = response.status();
+    if status.is_server_error() {
+        let text = format!("The S3 server responded with {status}.");
+        return Err(Error::service_unavailable(text).into());
+    }
     let (head, body) = response.into_parts();
-    is_found.then_some((head.headers, body))
+    Ok(status.is_success().then_some((head.headers, body)))
 }

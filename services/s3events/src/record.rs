@@ -77,7 +77,8 @@ pub(crate) fn time(unix_ms: u64) -> String {
     let form =
         format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
     let Timestamp(at) = timestamp(unix_ms);
-    at.format(form).unwrap_or_default()
+    at.format(form)
+        .expect("a timestamp has all parts of the format")
 }
 
 /// Builds a JSON object from the given members, leaving out those without a value.

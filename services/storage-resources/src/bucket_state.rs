@@ -91,7 +91,11 @@ pub(super) async fn read_others(job: &ResourceJob<'_>) -> Result<Value, CallErro
     }
     if job.property("ObjectLockEnabled").is_some() {
         let lock = get_s3(job.cx, &format!("/{}?object-lock", job.id())).await;
-        found["ObjectLockEnabled"] = lock.is_ok().into();
+        found["ObjectLockEnabled"] = match lock {
+            Ok(_) => true.into(),
+            Err(failure) if failure.is_not_found() => false.into(),
+            Err(failure) => return Err(failure),
+        };
     }
     Ok(found)
 }

@@ -143,12 +143,13 @@ async fn bucket(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     if job.before.is_none() {
         // Check that the bucket does not exist yet. S3 may let an owner create the same bucket
         // again, so the stack would otherwise take over a bucket that it did not create.
-        if !job.is_own("BucketName")
-            && s3(job, Method::HEAD, name.as_str(), "", Bytes::new())
-                .await
-                .is_ok()
-        {
-            return Err(name_conflict("AWS::S3::Bucket", &name));
+        if !job.is_own("BucketName") {
+            match s3(job, Method::HEAD, name.as_str(), "", Bytes::new()).await {
+                Ok(_) => return Err(name_conflict("AWS::S3::Bucket", &name)),
+                Err(failure) if failure.is_retryable() => return Err(failure),
+                // Harmless: the bucket is missing, or the creation reports why the name is not usable.
+                Err(_) => {}
+            }
         }
         let created = s3(job, Method::PUT, &name, "", Bytes::new()).await;
         match created {

@@ -287,6 +287,8 @@ impl<'a> Parser<'a> {
         } else {
             let word = self.word().to_ascii_lowercase();
             let flag = word.parse::<bool>().map(Value::from);
+            // Harmless: a word that is neither a flag nor a number is null, which is rejected
+            // below.
             flag.unwrap_or_else(|_| word.parse::<f64>().ok().into())
         };
         if value.is_null() || !fits_field(&value) || !fits_operator(&value) {

@@ -55,6 +55,7 @@ pub(crate) async fn put_trace_segments(
 
 fn document_id(text: &str) -> Option<String> {
     let text = Some(text).filter(|text| text.len() <= DOCUMENT_MAX_BYTES)?;
+    // Harmless: the id only labels a document that is reported as unprocessed.
     let document: Value = hearth_core::json::from_str(text).ok()?;
     document["id"].as_str().map(str::to_owned)
 }

@@ -58,7 +58,7 @@ fn by_trace(records: &[Record]) -> BTreeMap<&str, Vec<&Record>> {
 }
 
 fn unix_ms(time: Timestamp) -> u64 {
-    u64::try_from(time.0.unix_timestamp_nanos() / 1_000_000).unwrap_or_default()
+    u64::try_from(time.0.unix_timestamp_nanos() / 1_000_000).unwrap_or(0)
 }
 
 fn time_range(start: Timestamp, end: Timestamp) -> Result<Range<u64>, Error> {

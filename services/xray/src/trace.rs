@@ -25,10 +25,7 @@ enum SpanRole {
 /// Returns an id that is the same in every response.
 fn derived_id(id: &str, role: SpanRole) -> String {
     let mask = 0x9e37_79b9_7f4a_7c15_u64.wrapping_mul(role as u64);
-    format!(
-        "{:016x}",
-        u64::from_str_radix(id, 16).unwrap_or_default() ^ mask
-    )
+    format!("{:016x}", u64::from_str_radix(id, 16).unwrap_or(0) ^ mask)
 }
 
 /// The identity of a node in a service graph.

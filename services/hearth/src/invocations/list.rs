@@ -51,6 +51,7 @@ pub(crate) async fn list(
                 .iter()
                 .all(|name| access.allows_with_any_tags(name.as_str())));
     let any_of = Vec::from_iter(search_text(&input, sees_all));
+    // Harmless: the model allows only 1 to 1,000.
     let wanted = input
         .max_results
         .and_then(|n| n.try_into().ok())

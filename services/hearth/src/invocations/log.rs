@@ -45,6 +45,8 @@ pub(super) async fn read(cx: &Context, invocation: &InvocationRecord) -> Invocat
         let page = match cx.send(&request).await {
             Ok(page) => page,
             Err(error) if error.code.contains("AccessDenied") => return empty("Denied"),
+            // Harmless: the response says that the log is unavailable, and has the rest of the
+            // invocation.
             Err(_) => return empty("Unavailable"),
         };
         is_complete = page.events.is_empty();
