@@ -26,7 +26,7 @@ use crate::app::App;
 /// same non-standard code.
 const CLIENT_CLOSED_REQUEST: u16 = 499;
 
-/// The facts about a request, collected while it is served.
+/// The details of a request, collected while it is served.
 #[derive(Debug, Default)]
 pub(crate) struct AuditRecord {
     /// The request's service.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use hearth_core::ids::{AccountId, MonotonicMs};
 use hearth_routing::client_address;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio_util::sync::CancellationToken;
 
@@ -97,11 +97,6 @@ fn choose_evictions(open: &[Candidate], now: MonotonicMs) -> Vec<u64> {
     chosen.map(|(.., id)| *id).collect()
 }
 
-/// Locks a mutex. Poison is ignored, because no operation leaves a value partly updated.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 #[derive(Debug)]
 struct Entry {
     holder: Mutex<Holder>,
@@ -116,7 +111,7 @@ impl Entry {
         let (activity, since) = self.activity.read().unwrap_or(websocket);
         Candidate {
             id,
-            holder: *lock(&self.holder),
+            holder: *self.holder.lock(),
             activity,
             since,
         }
@@ -159,7 +154,7 @@ impl ConnectionTable {
             opened: now,
             evicted: CancellationToken::new(),
         });
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         if entries.open.len() >= self.max {
             let open = entries.open.iter().map(|(id, entry)| entry.candidate(*id));
             let open: Vec<Candidate> = open.collect();
@@ -181,7 +176,7 @@ impl ConnectionTable {
     }
 }
 
-/// A connection's place in the table. It is free again on drop.
+/// A connection's slot in the table. It is free again on drop.
 pub(crate) struct ConnectionSlot {
     id: u64,
     entry: Arc<Entry>,
@@ -198,17 +193,17 @@ impl std::fmt::Debug for ConnectionSlot {
 impl ConnectionSlot {
     /// Counts the connection for the source of a new request, which may be behind a proxy.
     pub(super) fn begin_request(&self, source: IpAddr) {
-        *lock(&self.entry.holder) = Holder::anonymous(source);
+        *self.entry.holder.lock() = Holder::anonymous(source);
     }
 
     /// Counts the connection also for an account that the client names without proof.
     pub(super) fn assign(&self, account: &AccountId) {
-        lock(&self.entry.holder).account = account.as_str().parse().ok();
+        self.entry.holder.lock().account = account.as_str().parse().ok();
     }
 
     /// Counts the connection only for the account that signed its request.
     pub(super) fn assign_verified(&self, account: &AccountId) {
-        *lock(&self.entry.holder) = Holder {
+        *self.entry.holder.lock() = Holder {
             address: None,
             account: account.as_str().parse().ok(),
         };
@@ -221,13 +216,13 @@ impl ConnectionSlot {
 
     /// Whether over nine tenths of the gateway's connections are in use.
     pub(super) fn is_table_nearly_full(&self) -> bool {
-        lock(&self.table.entries).open.len() * 10 > self.table.max * 9
+        self.table.entries.lock().open.len() * 10 > self.table.max * 9
     }
 }
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        lock(&self.table.entries).open.remove(&self.id);
+        self.table.entries.lock().open.remove(&self.id);
     }
 }
 

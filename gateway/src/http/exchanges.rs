@@ -182,8 +182,6 @@ impl ExchangeTracker {
     }
 
     fn table(&self) -> MutexGuard<'_, ExchangeTable> {
-        // A poisoned lock is safe to use, because no operation leaves the exchange table partly
-        // updated.
         self.table.lock()
     }
 

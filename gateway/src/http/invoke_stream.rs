@@ -67,9 +67,9 @@ pub(super) async fn handle(
     }
     let version = ready.entry.key.version.to_string();
     let requests = app.admission.account_requests(&call.caller.account);
-    let place = requests.take(1).ok_or_else(too_busy)?;
+    let slot = requests.take(1).ok_or_else(too_busy)?;
     let log_tail = ready.log_tail;
-    let mut running = RunningInvocation::begin(Arc::clone(&app.lambda), ready, place);
+    let mut running = RunningInvocation::begin(Arc::clone(&app.lambda), ready, slot);
     poll_fn(|cx| running.poll_started(cx)).await?;
     let stream = EventStream { running, log_tail };
     let mut response = respond(StatusCode::OK, call.request_id, stream);

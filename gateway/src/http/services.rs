@@ -216,8 +216,8 @@ async fn respond(
     service.authorize(&cx, operation, &members).await?;
     let requests = app.admission.account_requests(cx.account());
     if let Some(events) = service.stream(&cx, operation, &members).await {
-        let place = requests.take(1).ok_or_else(too_busy)?;
-        return Ok(streamed(events?, place, &request_id));
+        let slot = requests.take(1).ok_or_else(too_busy)?;
+        return Ok(streamed(events?, slot, &request_id));
     }
     // Run the handler in its own task, so that a client disconnect cannot cancel it between two
     // transactions, unless the service opts in to cancellation. The body's memory stays reserved
@@ -236,7 +236,7 @@ async fn respond(
                 }
                 // The client has disconnected, which released its in-flight slot. Take a slot again
                 // while the handler keeps running.
-                let _place = requests.hold(1);
+                let _slot = requests.hold(1);
                 drop(call.await);
             }
         }
@@ -279,11 +279,11 @@ async fn call_handler(
 /// Builds a streamed response. It holds a slot among the requests in flight until it ends.
 fn streamed(
     events: EventStreamBody,
-    place: BudgetShare,
+    slot: BudgetShare,
     request_id: &str,
 ) -> Response<ResponseBody> {
     let frames = events.map(move |message| {
-        let _held = &place;
+        let _held = &slot;
         Ok::<_, Infallible>(Frame::data(message))
     });
     let body = tonic::body::Body::new(StreamBody::new(frames));

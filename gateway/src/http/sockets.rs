@@ -37,7 +37,7 @@ const MESSAGE_MAX_BYTES: usize = 128 << 10;
 /// "Idle Connection Timeout: 10 minutes".
 const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
 /// "Connection duration for WebSocket API: 2 hours".
-const LIFE_MAX: Duration = Duration::from_hours(2);
+const LIFETIME_MAX: Duration = Duration::from_hours(2);
 /// The maximum number of messages queued in each direction of a socket. The limit is Hearth's own.
 const WAITING_MAX: usize = 8;
 /// The time in which a client must read a message, or respond to a close frame. The limit is
@@ -136,7 +136,7 @@ async fn serve_socket(
         let forwarding = forward_messages(&app, stream.await, to_service, from_service);
         let forwarding = slot.evicted().run_until_cancelled(Box::pin(forwarding));
         // Harmless: the timeout means that the connection has reached its maximum lifetime.
-        let _ = timeout(LIFE_MAX, forwarding).await;
+        let _ = timeout(LIFETIME_MAX, forwarding).await;
     };
     // A panic in a service closes this connection and nothing else.
     let talking = AssertUnwindSafe(talking).catch_unwind();

@@ -314,8 +314,8 @@ pub(super) async fn streamed(
     ready: InvokeCall,
 ) -> Result<Option<Response<ResponseBody>>, ApiError> {
     let requests = app.admission.account_requests(&ready.entry.key.account);
-    let place = requests.take(1).ok_or_else(too_busy)?;
-    let mut running = RunningInvocation::begin(Arc::clone(&app.lambda), ready, place);
+    let slot = requests.take(1).ok_or_else(too_busy)?;
+    let mut running = RunningInvocation::begin(Arc::clone(&app.lambda), ready, slot);
     poll_fn(|cx| running.poll_started(cx)).await?;
     if !running.has_part() {
         // A function that does not stream responds all at once, and its response is forwarded

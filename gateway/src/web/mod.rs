@@ -23,7 +23,7 @@ use hearth_node::{admin, own_ports};
 use http::header::{HOST, SERVER};
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Limited};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, Client, ClientBuilder, Url};
@@ -72,10 +72,6 @@ pub(crate) struct OutboundClient {
     own_requests: OnceLock<Slots>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 impl OutboundClient {
     pub(crate) fn new(options: &Options) -> Self {
         // Parse errors can be ignored, because `Options::validate` has already rejected invalid
@@ -83,8 +79,8 @@ impl OutboundClient {
         let listed = options.outbound_networks.iter().flat_map(|one| one.parse());
         let private = options.apis_reach_private.then_some(Network::Private);
         let web = Self::default();
-        lock(&web.filter).networks = listed.chain(private).collect();
-        lock(&web.filter).is_marked = Some(own_ports::is_marked);
+        web.filter.lock().networks = listed.chain(private).collect();
+        web.filter.lock().is_marked = Some(own_ports::is_marked);
         web
     }
 
@@ -121,7 +117,7 @@ impl OutboundClient {
 
     fn set_internal(&self, mut internal: Vec<SocketAddr>) {
         internal.extend(self.listener.get().into_iter().flat_map(|(_, ports)| ports));
-        lock(&self.filter).internal = internal;
+        self.filter.lock().internal = internal;
     }
 
     /// Forwards a client's request to another gateway. The request keeps its `Host` header, because
@@ -173,7 +169,7 @@ impl OutboundClient {
     }
 
     fn client(&self, port: u16) -> Result<Client, CallError> {
-        let is_internal = lock(&self.filter).is_internal_port(port);
+        let is_internal = self.filter.lock().is_internal_port(port);
         let port = if is_internal { port } else { 0 };
         if let Some(client) = self.clients.get(&port) {
             return Ok(client);
@@ -223,7 +219,10 @@ impl OutboundClient {
         // parser has already normalized forms such as `http://2130706433` to `127.0.0.1`.
         // Harmless: any other host is a name, which the resolver filters.
         if let Ok(address) = host.trim_matches(['[', ']']).parse()
-            && !lock(&self.filter).allows(SocketAddr::new(address, port), is_local)
+            && !self
+                .filter
+                .lock()
+                .allows(SocketAddr::new(address, port), is_local)
         {
             return Err(denied());
         }
@@ -253,7 +252,7 @@ impl OutboundClient {
             .iter()
             .any(|path| url.path().starts_with(path))
             || APPLICATION_LABELS.iter().any(|label| host.contains(label));
-        if !is_application || !lock(&self.filter).is_internal_port(port) {
+        if !is_application || !self.filter.lock().is_internal_port(port) {
             return false;
         }
         // Resolve subdomains of localhost as `localhost`, because not every resolver knows them.
@@ -265,7 +264,7 @@ impl OutboundClient {
         let addresses = internal::resolve(vec![format!("{host}:{port}")]).await;
         addresses
             .into_iter()
-            .any(|address| lock(&self.filter).is_allowed_node(address, is_local))
+            .any(|address| self.filter.lock().is_allowed_node(address, is_local))
     }
 
     /// Sends a request to this gateway's client port, whichever port of the cluster its URL has.
@@ -320,7 +319,7 @@ impl OutboundClient {
     /// address that is always denied.
     pub(crate) async fn check_servers(&self, servers: Vec<String>) -> Result<(), CallError> {
         let addresses = internal::resolve(servers).await;
-        let is_denied = |address| lock(&self.filter).always_denies(address, is_local);
+        let is_denied = |address| self.filter.lock().always_denies(address, is_local);
         if addresses.into_iter().any(is_denied) {
             Err(CallError::new("AccessDenied", DENIED, 403))
         } else {
@@ -372,7 +371,7 @@ impl Resolve for FilteringResolver {
         let (filter, port) = (Arc::clone(&self.filter), self.port);
         Box::pin(async move {
             let found = tokio::net::lookup_host((name.as_str(), port)).await?;
-            let allowed = found.filter(|address| lock(&filter).allows(*address, is_local));
+            let allowed = found.filter(|address| filter.lock().allows(*address, is_local));
             let allowed: Vec<SocketAddr> = allowed.collect();
             if allowed.is_empty() {
                 return Err(DENIED.into());

@@ -206,7 +206,7 @@ pub struct ApiCall {
     error_message: Option<String>,
 }
 
-/// The facts of a call that are known when it completes.
+/// The details of a call that are known when it completes.
 #[derive(Clone, Copy, Debug)]
 pub struct CallOutcome<'a> {
     pub event_id: &'a str,

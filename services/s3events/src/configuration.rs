@@ -304,8 +304,8 @@ pub(crate) fn read(
         }
     }
     let rules: Vec<&NotificationRule> = rules(&entries).collect();
-    for (place, rule) in rules.iter().enumerate() {
-        for other in &rules[place + 1..] {
+    for (index, rule) in rules.iter().enumerate() {
+        for other in &rules[index + 1..] {
             if rule.id == other.id {
                 let text = "Same ID used for multiple configurations. IDs must be unique";
                 return Err(S3ErrorDocument::invalid(text, "Id", &rule.id));

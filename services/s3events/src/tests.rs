@@ -114,8 +114,8 @@ impl TestEnv {
         let request = request.header("content-length", body.len());
         let request = request.header("x-amz-checksum-crc32", "0").body(());
         let (mut head, ()) = request.unwrap().into_parts();
-        let place = head.uri.path().trim_start_matches('/').to_owned();
-        let (bucket, key) = place.split_once('/').unwrap_or((&place, ""));
+        let location = head.uri.path().trim_start_matches('/').to_owned();
+        let (bucket, key) = location.split_once('/').unwrap_or((&location, ""));
         let body = Bytes::from(body.to_owned());
         if is_configuration(&head, key) {
             return run(configure(&cx, &head, bucket, &body));

@@ -114,7 +114,7 @@ fn lifecycle(value: &Value) -> Value {
         let mut out = Map::new();
         let (mut filter, mut expiration) = (Map::new(), Map::new());
         for (name, value) in rule.as_object().into_iter().flatten() {
-            let (place, name) = match name.as_str() {
+            let (parent, name) = match name.as_str() {
                 "ExpirationInDays" => (&mut expiration, "Days"),
                 "ExpirationDate" => (&mut expiration, "Date"),
                 "ExpiredObjectDeleteMarker" if value == false => continue,
@@ -130,7 +130,7 @@ fn lifecycle(value: &Value) -> Value {
                 }
                 name => (&mut out, name),
             };
-            place.insert(name.to_owned(), value.clone());
+            parent.insert(name.to_owned(), value.clone());
         }
         if !expiration.is_empty() {
             out.insert("Expiration".to_owned(), expiration.into());

@@ -450,12 +450,12 @@ mod tests {
     #[test]
     fn names_of_resources_change_and_items_do_not() {
         let (ours, theirs) = (ArnScope::new("r", "1"), ArnScope::new("dynoxide", "0"));
-        let text = |place: &ArnScope| {
-            let part = &place.part;
+        let text = |scope: &ArnScope| {
+            let part = &scope.part;
             let item = r#"{"TableArn":{"S":"arn:aws:dynamodb:dynoxide:0:table/t"}}"#;
             format!(
                 r#"{{"Items":[{item}],"KMSMasterKeyArn":"arn:aws:kms{part}key/k","TableArn":"arn:aws:dynamodb{part}table/t","awsRegion":"{}"}}"#,
-                place.region
+                scope.region
             )
         };
         assert_eq!(rewrite_arns(&text(&theirs), &theirs, &ours), text(&ours));

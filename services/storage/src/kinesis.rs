@@ -334,8 +334,6 @@ impl Streams {
         input: Map<String, Value>,
         work: impl FnOnce(&Request<'_>) -> OperationResult,
     ) -> OperationResult {
-        // A poisoned lock is safe to reuse, because the transaction of the thread that panicked was
-        // rolled back.
         let mut database = self.database.lock();
         let changes = database.total_changes();
         let tx = database.transaction_with_behavior(TransactionBehavior::Immediate)?;

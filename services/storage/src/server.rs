@@ -129,7 +129,7 @@ pub(crate) async fn run<S, B>(
     B: Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let slots = Slots::new(CONNECTIONS_MAX);
     let connections = GracefulShutdown::new();
     let mut builder = http1::Builder::new();
@@ -138,10 +138,10 @@ pub(crate) async fn run<S, B>(
         .header_read_timeout(HEAD_TIMEOUT);
     loop {
         let accepted = async {
-            let place = Arc::clone(&places).acquire_owned().await;
-            (listener.accept().await, place)
+            let permit = Arc::clone(&permits).acquire_owned().await;
+            (listener.accept().await, permit)
         };
-        let (accepted, place) = tokio::select! {
+        let (accepted, permit) = tokio::select! {
             () = token.cancelled() => break,
             accepted = accepted => accepted,
         };
@@ -160,7 +160,7 @@ pub(crate) async fn run<S, B>(
         let connection = builder.serve_connection(TokioIo::new(stream), service);
         let connection = connections.watch(connection);
         tokio::spawn(async move {
-            let _place = place;
+            let _permit = permit;
             if let Err(error) = connection.await {
                 debug!(%error, "a connection closed");
             }

@@ -68,24 +68,25 @@ impl AnonymousClient<'_> {
                 "Request specific response headers cannot be used for anonymous GET requests.";
             return Err(ApiError::new(ErrorCode::new("InvalidRequest", 400), text));
         }
-        let mut facts = ConditionContext::for_any_request(caller.source, &cx.region, app.unix_ms());
-        facts.add("aws:principaltype", "Anonymous");
+        let mut conditions =
+            ConditionContext::for_any_request(caller.source, &cx.region, app.unix_ms());
+        conditions.add("aws:principaltype", "Anonymous");
         for key in ["aws:principalaccount", "aws:userid"] {
-            facts.add(key, "anonymous");
+            conditions.add(key, "anonymous");
         }
         for key in ["s3:authtype", "s3:signatureage", "s3:signatureversion"] {
-            facts.add(KNOWN, key);
+            conditions.add(KNOWN, key);
         }
         for key in ["aws:resourceaccount", "s3:resourceaccount"] {
-            facts.add(key, caller.account.as_str());
+            conditions.add(key, caller.account.as_str());
         }
         for (key, header) in [("aws:referer", REFERER), ("aws:useragent", USER_AGENT)] {
-            facts.add(KNOWN, key);
+            conditions.add(KNOWN, key);
             if let Some(value) = self.head.headers.get(header) {
-                facts.add(key, String::from_utf8_lossy(value.as_bytes()));
+                conditions.add(key, String::from_utf8_lossy(value.as_bytes()));
             }
         }
-        cx.permissions = Permissions::from_evaluator(PublicPermissions(facts));
+        cx.permissions = Permissions::from_evaluator(PublicPermissions(conditions));
         Ok(cx)
     }
 }

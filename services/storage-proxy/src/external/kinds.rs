@@ -13,7 +13,7 @@ use self::Unset::{Content, List, NotFound};
 use super::{error, header, not_implemented};
 use crate::xml::{Element, malformed};
 
-/// The place where a setting is kept.
+/// The component that stores a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Keeper {
     /// The gateway enforces the setting, and the server never gets it. The server sees only the

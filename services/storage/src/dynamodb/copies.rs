@@ -34,7 +34,7 @@ impl Token<'_> {
     }
 }
 
-/// A token with its place in the text, and the number of parentheses around it.
+/// A token with its position in the text, and the number of parentheses around it.
 struct SpannedToken<'a> {
     token: Token<'a>,
     span: Range<usize>,

@@ -160,8 +160,8 @@ pub(super) fn scale(shards: &mut Vec<Shard>, count: usize, moment: ReshardPoint)
     for start in &starts {
         split(shards, *start, moment);
     }
-    for (place, start) in starts.iter().enumerate() {
-        let end = starts.get(place + 1).map_or(u128::MAX, |next| next - 1);
+    for (index, start) in starts.iter().enumerate() {
+        let end = starts.get(index + 1).map_or(u128::MAX, |next| next - 1);
         while let Some(left) = find_by_hash_key(shards, *start)
             && left.keys.1 < end
             && let Some(right) = find_by_hash_key(shards, left.keys.1 + 1)

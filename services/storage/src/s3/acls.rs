@@ -301,12 +301,12 @@ pub(super) async fn put_object(
     store: &Arc<Store>,
     mut input: PutObjectAclInput,
 ) -> S3Result<PutObjectAclOutput> {
-    let place = (
+    let target = (
         input.bucket.clone(),
         input.key.clone(),
         input.version_id.take(),
     );
-    let (bucket, key, id) = place.clone();
+    let (bucket, key, id) = target.clone();
     let found = store.run(move |_, tx, _| versions::changeable(tx, &bucket, &key, id.as_deref()));
     found.await?;
     let is_own = input
@@ -320,7 +320,7 @@ pub(super) async fn put_object(
         }
         // Read the object again, because another request may have changed it since it was first
         // read.
-        let (bucket, key, id) = place;
+        let (bucket, key, id) = target;
         let mut found = versions::object(tx, &bucket, &key, id.as_deref())?;
         found.entry.attributes.acl = Some(grants);
         let change = "UPDATE versions SET entry = ? WHERE id = ?";

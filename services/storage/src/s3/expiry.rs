@@ -156,8 +156,8 @@ impl Sweep {
         let mut newer = tx.prepare_cached(
             "SELECT modified FROM versions WHERE bucket = ? AND key = ? AND id > ? ORDER BY id LIMIT ?",
         )?;
-        let place = params![self.bucket, version.key, version.id, RETAINED_MAX + 1];
-        let newer = newer.query_map(place, |row| row.get(0))?;
+        let parameters = params![self.bucket, version.key, version.id, RETAINED_MAX + 1];
+        let newer = newer.query_map(parameters, |row| row.get(0))?;
         let newer = newer.collect::<Result<Vec<i64>, _>>()?;
         if let Some((&since_ms, rest)) = newer.split_first() {
             let newer = i32::try_from(rest.len()).unwrap_or(RETAINED_MAX);

@@ -77,7 +77,7 @@ fn midnight_after(since_ms: i64, days: i32) -> i64 {
     (last / DAY_S + 1) * DAY_S
 }
 
-/// The place of a version among those of its key.
+/// The position of a version among those of its key.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Position {
     Current {

@@ -200,16 +200,16 @@ fn move_elements(text: &str, name: &str, is_to_start: bool) -> Option<String> {
     let (open, close) = (format!("<{name}>"), format!("</{name}>"));
     let (start, end) = (text.find(&open)?, text.rfind(&close)? + close.len());
     let rest = format!("{}{}", &text[..start], &text[end..]);
-    let place = if is_to_start {
+    let offset = if is_to_start {
         rest.find(SPACE)? + SPACE.len() + 1
     } else {
         rest.rfind("</")?
     };
     Some(format!(
         "{}{}{}",
-        &rest[..place],
+        &rest[..offset],
         &text[start..end],
-        &rest[place..]
+        &rest[offset..]
     ))
 }
 
