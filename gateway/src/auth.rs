@@ -197,7 +197,7 @@ impl Authenticator {
             // visits could use the developer's rights through the browser.
             if !parts.headers.get_all(ORIGIN).iter().all(is_local_origin) {
                 return Err(ApiError::access_denied(
-                    "Where signatures are not checked, only pages of this machine may call.",
+                    "This cluster does not check signatures, so it accepts browser requests only from localhost.",
                 ));
             }
             let access_key_id = named_key(parts);
@@ -236,7 +236,7 @@ impl Authenticator {
             // Return an error that SDKs retry, because the key may just not have reached this
             // gateway yet. SDKs do not retry "the token is invalid".
             AccessKeyLookup::Unknown => {
-                let text = "Not all access keys and roles are known here yet. Try again.";
+                let text = "The gateway is still loading access keys and roles. Try again.";
                 ApiError::service_unavailable(text).with_retry_after(1)
             }
             AccessKeyLookup::Invalid if self.is_former_root_key(&access_key_id) => {

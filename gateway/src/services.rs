@@ -340,7 +340,7 @@ pub(crate) fn check_started(app: &App) -> Result<(), ApiError> {
     if app.services.mirror.is_complete() {
         Ok(())
     } else {
-        let text = "The gateway has not heard from a controller since its start. Try again.";
+        let text = "The gateway has not reached a controller since it started. Try again.";
         Err(ApiError::service_unavailable(text).with_retry_after(1))
     }
 }

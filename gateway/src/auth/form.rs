@@ -71,7 +71,7 @@ impl Authenticator {
             }
             (Auth::Sigv4, (AccessKeyLookup::Unknown, _)) => {
                 return Err(ApiError::service_unavailable(
-                    "Not all access keys are known here yet.",
+                    "The gateway is still loading access keys. Try again.",
                 ));
             }
             (Auth::Sigv4, _) => {

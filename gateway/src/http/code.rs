@@ -25,7 +25,9 @@ pub(super) async fn download(
         Ok(link) => link,
         Err(CodeUrlError::Malformed) => {
             return encode_error(
-                &ApiError::access_denied("The link is not one of this cluster."),
+                &ApiError::access_denied(
+                    "The link is not valid for this cluster. Request a new one.",
+                ),
                 request_id,
             );
         }

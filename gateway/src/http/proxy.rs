@@ -409,7 +409,7 @@ struct ForwardedBody {
 enum ForwardError {
     #[error("the client's connection ended")]
     Client(#[source] hyper::Error),
-    #[error("the body's chunks are broken")]
+    #[error("the body's chunked encoding is malformed")]
     Chunks(#[source] ApiError),
     #[error("the body ended before its last chunk")]
     Cut,

@@ -66,7 +66,7 @@ async fn respond(
     let sent = sent.strip_prefix(b"Bearer ").unwrap_or(sent);
     if !bool::from(sent.ct_eq(token)) {
         return Err(ApiError::access_denied(
-            "The token is not that of s3_events_token.",
+            "The token does not match the gateway's option s3_events_token.",
         ));
     }
     // S3 servers send requests with other methods only to check that the endpoint responds.

@@ -126,7 +126,9 @@ async fn serve_socket(
         // disconnected before the connection was open.
         let connection = match connection.await {
             Ok(connection) => TokioIo::new(connection),
-            Err(error) => return debug!(%error, "a client left before its WebSocket was open"),
+            Err(error) => {
+                return debug!(%error, "a client disconnected before its WebSocket was open");
+            }
         };
         let config = WebSocketConfig::default()
             .max_message_size(Some(MESSAGE_MAX_BYTES))
@@ -141,7 +143,7 @@ async fn serve_socket(
     // A panic in a service closes this connection and nothing else.
     let talking = AssertUnwindSafe(talking).catch_unwind();
     if futures::join!(talking, forwarding).0.is_err() {
-        error!("the work with a WebSocket panicked");
+        error!("the handler of a WebSocket panicked");
     }
 }
 
@@ -158,6 +160,7 @@ async fn forward_messages(
         loop {
             let frame = match timeout(IDLE_TIMEOUT, stream.next()).await {
                 Ok(Some(Ok(frame))) => frame,
+                // Harmless: the client has disconnected, or has broken the protocol.
                 Ok(Some(Err(_)) | None) => return,
                 // Harmless: the timeout only starts the check for an idle connection.
                 Err(_) => {

@@ -456,7 +456,7 @@ fn preflight(headers: HeaderMap) -> Response<ResponseBody> {
 /// Returns the response for an unknown URL. `is_complete`: this gateway knows all URLs.
 fn unknown_url_response(is_complete: bool, request_id: &str) -> Response<ResponseBody> {
     if !is_complete {
-        let text = "Not all URLs of functions are known here yet. Try again.";
+        let text = "The gateway is still loading function URLs. Try again.";
         let rejected = ApiError::service_unavailable(text).with_retry_after(1);
         return encode_error(&rejected, request_id).map(full);
     }

@@ -284,7 +284,7 @@ impl OutboundClient {
         let (mut listener, _permit) = listener.zip(permit).ok_or_else(|| {
             CallError::new(
                 "BadGateway",
-                "The gateway has too many requests to itself.",
+                "Too many requests to the cluster's own URLs are in flight. Try again.",
                 502,
             )
         })?;

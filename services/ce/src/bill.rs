@@ -61,7 +61,9 @@ impl Prices {
                     number(*free, decimal::QUANTITY),
                 ];
                 if numbers.contains(&None) {
-                    return Some(format!("{id}: prices and free units are positive numbers"));
+                    return Some(format!(
+                        "{id}: prices and free units must be non-negative numbers"
+                    ));
                 }
             }
         }

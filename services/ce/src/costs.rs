@@ -92,7 +92,7 @@ fn check(metrics: &[String], groups: &[GroupDefinition]) -> Result<(), Error> {
         return Err(invalid(format!("Invalid metric {unknown}.")));
     }
     if groups.len() > GROUPS_MAX {
-        Err(invalid("A request has at most two groups."))
+        Err(invalid("GroupBy can have at most two entries."))
     } else {
         Ok(())
     }

@@ -153,7 +153,7 @@ impl BillLine {
             filter.tags.is_some(),
         ];
         if parts.iter().filter(|is_there| **is_there).count() != 1 {
-            let text = "An expression has one of Or, And, Not, Dimensions and Tags.";
+            let text = "An expression must have exactly one of Or, And, Not, Dimensions and Tags.";
             return Err(invalid(text));
         }
         if let Some(all) = &filter.or {

@@ -40,7 +40,7 @@ impl Period {
     ) -> Result<Self, Error> {
         let times = [&interval.start, &interval.end].map(|text| seconds(text));
         let [Some(start_s), Some(end_s)] = times else {
-            return Err(invalid("Start and end are dates such as 2017-01-01."));
+            return Err(invalid("Start and End must be dates such as 2017-01-01."));
         };
         if start_s >= end_s {
             let text = "Start date (and hour) should be before end date (and hour)";
@@ -50,20 +50,22 @@ impl Period {
         let step_s = if is_hourly { HOUR_S } else { DAY_S };
         if !start_s.is_multiple_of(step_s) || !end_s.is_multiple_of(step_s) {
             return Err(invalid(
-                "Times are whole days, and whole hours if the granularity is HOURLY.",
+                "Start and End must be whole days, or whole hours if the granularity is HOURLY.",
             ));
         }
         // Allow one day less than the retention of hourly usage, because the bill needs all hours
         // of the period's first day.
         if is_hourly && start_s < now_s.saturating_sub(KEEP_HOURS_S - DAY_S) {
-            let text = "The usage of single hours is there for 14 days.";
+            let text = "Hourly usage is available only for the last 14 days.";
             return Err(Error::new(codes::DATA_UNAVAILABLE, text));
         }
         let mut limits_s = vec![start_s];
         let mut at_s = start_s;
         while at_s < end_s {
             if limits_s.len() > SPANS_MAX {
-                let text = format!("A response has at most {SPANS_MAX} spans of time.");
+                let text = format!(
+                    "A response can have at most {SPANS_MAX} periods. Request a shorter time period."
+                );
                 return Err(invalid(text));
             }
             at_s = match granularity {

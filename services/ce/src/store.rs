@@ -42,7 +42,7 @@ pub async fn write(cx: &Context) -> bool {
     if pending.is_empty() {
         return true;
     }
-    warn!("no worker takes some usage of this gateway: it is lost if the gateway ends now");
+    warn!("no worker accepted this gateway's usage records: they are lost if it exits now");
     for used in pending {
         unbilled.add(used);
     }
@@ -86,7 +86,7 @@ pub(crate) async fn read(cx: &Context, query: &Query) -> Result<(Vec<UsageRecord
         return Ok((query.select(cx.part::<UsageBuffer>().all()), true));
     };
     if all.is_too_large {
-        let text = "The response is too large. Request a shorter time, or for months.";
+        let text = "The response is too large. Use a shorter time period or MONTHLY granularity.";
         return Err(invalid(text));
     }
     Ok((merge(all.found), is_written && all.is_complete))

@@ -129,7 +129,7 @@ fn filters_contain_filters() {
     assert_eq!(total["UnblendedCost"]["Amount"], "0.2");
     let rejected = costs(&cx, json!({"Filter": {"Not": {}}})).unwrap_err();
     assert!(
-        rejected.starts_with("An expression has one of"),
+        rejected.starts_with("An expression must have exactly one of"),
         "{rejected}"
     );
 }

@@ -83,7 +83,7 @@ impl BucketSettings {
             }
             let size: usize = all.iter().map(|(name, text)| name.len() + text.len()).sum();
             if size > SETTINGS_MAX_BYTES {
-                let text = "The settings of a bucket can have up to 256 KiB together.";
+                let text = "The total size of a bucket's settings cannot exceed 256 KiB.";
                 return Err(Error::new(ErrorCode::new("InvalidRequest", 400), text));
             }
             let new = NewDocument {

@@ -59,7 +59,7 @@ pub(super) async fn find_for(
         // The bucket may have been created through another gateway a moment ago.
         None => match BucketOwner::read(cx, bucket).await? {
             Some(_) => {
-                let text = "The bucket is not known here yet. Try again.";
+                let text = "The gateway is still loading its buckets. Try again.";
                 return Err(ApiError::service_unavailable(text).with_retry_after(1));
             }
             None => root.clone(),

@@ -322,7 +322,7 @@ async fn with_events(
         let following = AssertUnwindSafe(follow(&*shared_app, &cx, followed, head, body));
         match following.catch_unwind().await {
             Ok(response) => drop(sender.send(response)),
-            Err(_) => error!("a request with events panicked"),
+            Err(_) => error!("the handler of an S3 request with notifications panicked"),
         }
     });
     // Harmless: the closed channel becomes an error for the client.

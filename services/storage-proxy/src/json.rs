@@ -148,7 +148,7 @@ pub(super) async fn offload_if_large<T: Send + 'static>(
 }
 
 fn unknown_operation() -> ApiError {
-    ApiError::new(codes::UNKNOWN_OPERATION, "The operation is not known.")
+    ApiError::new(codes::UNKNOWN_OPERATION, "The operation is unknown.")
 }
 
 /// Looks up an operation in `table`, whose rows pair a value with a space-separated list of
@@ -389,7 +389,7 @@ mod tests {
     /// Returns the actions and resources of a request as one string. It is empty for a rejected
     /// request.
     fn summary(service: Service, operation: &str, input: &Value) -> String {
-        let all = required_permissions(service, operation, input).unwrap_or_default();
+        let all = required_permissions(service, operation, input).unwrap_or_else(|_| Vec::new());
         let all = all.iter().map(|one| {
             let (_, action) = one.action.split_once(':').unwrap();
             format!(

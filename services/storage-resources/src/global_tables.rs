@@ -36,7 +36,8 @@ fn regional_properties(
     let own = match replicas {
         [Value::Object(own)] if own.get("Region").map(text).as_deref() == Some(region) => own,
         _ => {
-            let text = format!("A table has one replica here, in the region {region}.");
+            let text =
+                format!("Hearth supports only one replica of a table, in the region {region}.");
             return Err(CallError::new("ValidationException", text, 400));
         }
     };

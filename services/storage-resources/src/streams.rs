@@ -68,7 +68,7 @@ async fn wait_until_active(job: &ResourceJob<'_>, name: &str) -> Result<Value, C
         }
         job.cx.platform.wait(POLL_INTERVAL).await;
     }
-    let text = format!("The stream {name} is not ready in time.");
+    let text = format!("The stream {name} did not become ready in time.");
     Err(CallError::new("NotStabilized", text, 400))
 }
 

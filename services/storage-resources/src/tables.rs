@@ -223,7 +223,7 @@ async fn active_table(job: &ResourceJob<'_>, name: &str) -> Result<Map<String, V
     }
     Err(CallError::new(
         "NotStabilized",
-        format!("The table {name} is not ready in time."),
+        format!("The table {name} did not become ready in time."),
         400,
     ))
 }

@@ -292,7 +292,7 @@ impl<'a> Parser<'a> {
             flag.unwrap_or_else(|_| word.parse::<f64>().ok().into())
         };
         if value.is_null() || !fits_field(&value) || !fits_operator(&value) {
-            return Err(start.expected("a value that fits the keyword and the operator"));
+            return Err(start.expected("a valid value for the keyword and the operator"));
         }
         Ok(Filter::Compare(field, *operator, value))
     }

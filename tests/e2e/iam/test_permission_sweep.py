@@ -35,7 +35,7 @@ OPERATIONS += [
 ]
 # The gateway's errors for operations of storage that it does not authorize. It forwards none of them.
 REJECTIONS = (
-    "The operation is not known.",
+    "The operation is unknown.",
     "The operation is not supported.",
     "Hearth does not support resource policies",
 )
