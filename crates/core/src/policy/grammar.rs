@@ -75,6 +75,14 @@ impl Policy {
         Ok(policy)
     }
 
+    /// Returns a resource policy that denies everything. It replaces a stored policy that cannot be
+    /// read, whose `Deny` statements would otherwise be lost.
+    #[must_use]
+    pub fn deny_all() -> Self {
+        let text = r#"{"Statement":{"Effect":"Deny","Principal":"*","Action":"*","Resource":"*"}}"#;
+        crate::json::from_str(text).expect("the text is a valid policy")
+    }
+
     /// Parses an identity policy, a permissions boundary or a session policy.
     pub fn parse_identity(text: &str) -> Result<Self> {
         let policy = Self::read(text)?;
