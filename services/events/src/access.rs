@@ -86,6 +86,7 @@ fn pattern_keys(pattern: Option<&str>) -> ConditionContext {
         FIELDS.iter().for_each(|(key, _)| facts.declare(*key));
         return facts;
     };
+    // Harmless: the keys stay unknown, and the handler rejects the pattern.
     let parsed = hearth_core::json::from_str::<Value>(pattern).ok();
     let Some(parsed) = parsed.filter(|_| !pattern.contains("$or")) else {
         return facts;

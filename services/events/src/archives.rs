@@ -63,7 +63,7 @@ pub(crate) async fn archive_event(
             delay: Duration::ZERO,
         };
         let terms = MessageOptions {
-            keep: Duration::from_hours(24 * u64::try_from(days).unwrap_or_default()),
+            keep: Duration::from_hours(24 * u64::try_from(days).unwrap_or(0)),
             group: None,
             unique: None,
         };

@@ -252,14 +252,19 @@ fn statement(input: &PutPermissionRequest, bus_arn: &str) -> Result<Value, Error
 }
 
 /// Returns the statements of a bus's policy.
-fn statements(bus: &Bus) -> Vec<Value> {
-    let policy = bus.policy.as_deref().unwrap_or_default();
-    let mut policy: Value = hearth_core::json::from_str(policy).unwrap_or_default();
-    match policy["Statement"].take() {
-        Value::Array(all) => all,
-        Value::Null => Vec::new(),
-        one => vec![one],
-    }
+pub(crate) fn statements(policy: Option<&str>) -> Result<Vec<Value>, Error> {
+    let Some(policy) = policy else {
+        return Ok(Vec::new());
+    };
+    let mut policy: serde_json::Map<String, Value> =
+        hearth_core::json::from_str(policy).map_err(|error| {
+            Error::internal_failure(format!("The event bus's policy cannot be read: {error}"))
+        })?;
+    Ok(match policy.remove("Statement") {
+        Some(Value::Array(all)) => all,
+        None | Some(Value::Null) => Vec::new(),
+        Some(one) => vec![one],
+    })
 }
 
 /// Sets the statements of a bus's policy.
@@ -286,7 +291,7 @@ pub(crate) async fn put_permission(cx: &Context, input: PutPermissionRequest) ->
         match &added {
             None => found.value.policy.clone_from(&input.policy),
             Some(added) => {
-                let mut all = statements(&found.value);
+                let mut all = statements(found.value.policy.as_deref())?;
                 all.retain(|one| one["Sid"] != added["Sid"]);
                 all.push(added.clone());
                 set(&mut found.value, &all);
@@ -313,7 +318,7 @@ pub(crate) async fn remove_permission(
             return Ok(());
         }
         let id = input.statement_id.as_deref().unwrap_or_default();
-        let mut all = statements(&found.value);
+        let mut all = statements(found.value.policy.as_deref())?;
         let count = all.len();
         all.retain(|one| one["Sid"] != id);
         if all.len() == count {

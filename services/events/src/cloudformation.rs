@@ -259,9 +259,7 @@ async fn permission(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError
         let found = job
             .call("events", "DescribeEventBus", json!({ "Name": bus }))
             .await?;
-        let policy = found.get("Policy").map(text).unwrap_or_default();
-        let policy: Value = hearth_core::json::from_str(&policy).unwrap_or_default();
-        let mut all = policy["Statement"].as_array().cloned().unwrap_or_default();
+        let mut all = crate::buses::statements(found.get("Policy").and_then(Value::as_str))?;
         all.retain(|one| one["Sid"] != id.as_str());
         statement.insert("Sid".to_owned(), id.as_str().into());
         all.push(Value::Object(statement));

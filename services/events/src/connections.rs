@@ -260,7 +260,11 @@ async fn delete_connection_secret(cx: &Context, connection: &Connection) {
         secret_id: &connection.secret_arn,
         force_delete_without_recovery: true,
     };
-    drop(secrets(cx).send(&request).await);
+    if let Err(error) = secrets(cx).send(&request).await
+        && !error.is_not_found()
+    {
+        tracing::warn!(secret = %connection.secret_arn, %error, "a secret was not deleted");
+    }
 }
 
 /// The timer of a connection is the request for an OAuth client's first token.
@@ -270,7 +274,7 @@ impl TimerSource for Connection {
             return Ok(Vec::new());
         }
         let (to, connection) = (format!("connection/{name}"), name.to_owned());
-        let delay_ms = u64::try_from(AUTHORIZING.as_millis()).unwrap_or_default();
+        let delay_ms = u64::try_from(AUTHORIZING.as_millis()).unwrap_or(0);
         Ok(vec![Timer {
             id: cx.timer_id(&format!("{to}/{}/{}", self.id, self.modified_ms)),
             at_ms: self.modified_ms + delay_ms,
@@ -300,7 +304,10 @@ pub(crate) async fn attempt(cx: &Context, name: &str, number: u32) -> DeliveryOu
                 reason: failure.to_string(),
             };
         }
-        Err(_) => "DEAUTHORIZED",
+        Err(failure) => {
+            tracing::info!(name, code = %failure.code, "a connection got no OAuth token");
+            "DEAUTHORIZED"
+        }
     };
     let now = cx.platform.unix_ms();
     let noted = cx.update(name, |found: &mut StoredDocument<Connection>| {
@@ -388,6 +395,7 @@ pub(crate) async fn describe_connection(
 
 fn auth_response(shown: &Value) -> ConnectionAuthResponseParameters {
     let text = |value: &Value| value.as_str().map(str::to_owned);
+    // Harmless: absent parameters are null, and the others were stored from this type.
     let http =
         |value: &Value| serde_json::from_value::<ConnectionHttpParameters>(value.clone()).ok();
     let basic = &shown["BasicAuthParameters"];

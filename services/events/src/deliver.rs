@@ -30,6 +30,20 @@ const AFTER_DEAD_LETTERS: Duration = Duration::from_secs(20);
 /// breaks loops between buses.
 const BUSES_MAX: u8 = 5;
 
+/// The reason why an input transformer has no output for an event.
+pub(crate) const TRANSFORM_FAILED: &str =
+    "The output of the input transformer is not JSON or is too large.";
+/// The error code of that failure in a dead-letter queue.
+const INVALID_JSON: &str = "INVALID_JSON";
+
+/// The payload of a delivery to a target.
+pub(crate) enum TargetInput {
+    /// The input for the target.
+    Ready(String),
+    /// An event for which the input transformer failed. It goes to the dead-letter queue.
+    Untransformed(String),
+}
+
 /// A job that EventBridge queues in the message log as a delivery.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum EventDelivery {
@@ -38,11 +52,13 @@ pub(crate) enum EventDelivery {
         /// The name of the rule's document.
         rule: String,
         /// The id of the event, by which operators find its deliveries.
-        #[serde(default)]
         event: String,
         target: Box<Target>,
         /// The number of buses that the event has passed through.
         buses: u8,
+        /// Whether the input transformer failed. The payload is then the event, for the dead-letter
+        /// queue.
+        is_untransformed: bool,
     },
     /// A time at which a scheduled rule fires.
     Tick(schedules::RuleTick),
@@ -71,16 +87,21 @@ pub(crate) async fn deliver_event(
     rule: &str,
     event: &str,
     target: Target,
-    input: String,
+    input: TargetInput,
     way: &EventProvenance,
 ) -> Result<(), Error> {
     let is_slow = kind(&target).0 == "events";
     let to = format!("{rule}/{}", target.id.as_str());
+    let (input, is_untransformed) = match input {
+        TargetInput::Ready(input) => (input, false),
+        TargetInput::Untransformed(text) => (text, true),
+    };
     let owed = EventDelivery::Event {
         rule: rule.to_owned(),
         event: event.to_owned(),
         target: Box::new(target),
         buses: way.buses,
+        is_untransformed,
     };
     let delivery = Delivery {
         service: MODEL.client,
@@ -98,13 +119,15 @@ pub(crate) async fn deliver_event(
 /// Makes one attempt at a delivery that was queued in the message log.
 pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> DeliveryFuture<'a> {
     Box::pin(async move {
-        let (rule, target, buses) = match attempt.details.read::<EventDelivery>() {
+        let (rule, target, buses, is_untransformed) = match attempt.details.read::<EventDelivery>()
+        {
             Ok(EventDelivery::Event {
                 rule,
                 target,
                 buses,
+                is_untransformed,
                 ..
-            }) => (rule, target, buses),
+            }) => (rule, target, buses, is_untransformed),
             Ok(EventDelivery::Tick(tick)) => return schedules::fire_tick(cx, &tick).await,
             Ok(EventDelivery::Authorization { connection }) => {
                 return connections::attempt(cx, &connection, attempt.number).await;
@@ -122,6 +145,7 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
             target: &target,
             input,
             buses,
+            is_untransformed,
         };
         sending.attempt(attempt).await
     })
@@ -167,6 +191,7 @@ struct TargetDelivery<'a> {
     target: &'a Target,
     input: &'a str,
     buses: u8,
+    is_untransformed: bool,
 }
 
 impl TargetDelivery<'_> {
@@ -219,6 +244,7 @@ impl TargetDelivery<'_> {
         exhausted: Option<&str>,
     ) -> TargetMessage<'_> {
         let code = match () {
+            () if self.is_untransformed => INVALID_JSON,
             () if failure.code.contains("AccessDenied") => "NO_PERMISSIONS",
             () if failure.is_not_found() => "NO_RESOURCE",
             () if failure.code.contains("Throttl") => "THROTTLING",
@@ -265,6 +291,9 @@ impl TargetDelivery<'_> {
     }
 
     async fn send(&self) -> Result<(), CallError> {
+        if self.is_untransformed {
+            return Err(CallError::new(INVALID_JSON, TRANSFORM_FAILED, 400));
+        }
         let arn = self.target.arn.as_str();
         let (target, resource) = (hearth_kit::Target::new(arn), Arn::parts(arn).resource);
         let parameters = self.target.http_parameters.as_ref();

@@ -6,6 +6,7 @@ use hearth_kit::pattern::Pattern;
 use hearth_kit::schedule::{Schedule, Utc};
 use hearth_kit::{DocumentType, StoredDocument, WatchedDocument};
 use serde::{Deserialize, Serialize};
+use tracing::warn;
 
 use crate::model::{DeadLetterConfig, LogConfig, Target};
 
@@ -31,7 +32,14 @@ impl WatchedDocument for Bus {
     type View = Option<Policy>;
 
     fn view(found: StoredDocument<Self>) -> Self::View {
-        hearth_core::json::from_str(&found.value.policy?).ok()
+        let text = found.value.policy?;
+        Some(match hearth_core::json::from_str(&text) {
+            Ok(policy) => policy,
+            Err(error) => {
+                warn!(%error, "a bus's policy cannot be read, so it denies all access");
+                Policy::deny_all()
+            }
+        })
     }
 }
 
@@ -91,13 +99,21 @@ impl WatchedDocument for Rule {
     fn view(found: StoredDocument<Self>) -> Self::View {
         let (name, rule) = (found.name, found.value);
         let pattern = rule.pattern.as_deref().filter(|_| rule.is_enabled());
-        let pattern = pattern.and_then(|text| Pattern::read(text).ok());
+        let pattern = pattern.and_then(|text| stored_pattern(&name, text));
         RuleView {
             name,
             rule,
             pattern,
         }
     }
+}
+
+/// Parses the pattern of a rule or an archive. Without it, a rule matches no event, and an archive
+/// keeps all.
+fn stored_pattern(name: &str, text: &str) -> Option<Pattern> {
+    Pattern::read(text)
+        .inspect_err(|error| warn!(name, ?error, "a stored event pattern cannot be read"))
+        .ok()
 }
 
 /// An archive of the events of a bus.
@@ -125,7 +141,7 @@ impl WatchedDocument for Archive {
 
     fn view(found: StoredDocument<Self>) -> Self::View {
         let pattern = found.value.pattern.as_deref();
-        let pattern = pattern.and_then(|text| Pattern::read(text).ok());
+        let pattern = pattern.and_then(|text| stored_pattern(&found.name, text));
         (found.value, pattern)
     }
 }

@@ -76,8 +76,9 @@ impl Event {
 }
 
 /// Formats a time for events: `2026-12-24T18:00:00Z`.
+// Harmless: only a time after the year 9999 has no such form.
 pub(crate) fn time(unix_ms: u64) -> String {
-    let seconds = i64::try_from(unix_ms / 1_000).unwrap_or_default();
+    let seconds = i64::try_from(unix_ms / 1_000).unwrap_or(0);
     let time = OffsetDateTime::from_unix_timestamp(seconds).ok();
     time.and_then(|time| time.format(&Rfc3339).ok())
         .unwrap_or_default()
@@ -93,6 +94,7 @@ pub(crate) fn unix_ms(time: &str) -> Option<u64> {
 
 /// Parses the `detail` field of an event, which must be a JSON object. The result has no whitespace
 /// between tokens, and preserves the field order.
+// Harmless: the caller rejects the entry as `MalformedDetail`.
 pub(crate) fn detail(text: &str) -> Option<Box<RawValue>> {
     let fields: serde_json::Map<String, Value> = hearth_core::json::from_str(text).ok()?;
     drop(fields);

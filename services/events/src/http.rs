@@ -241,7 +241,8 @@ pub(crate) async fn token(
         .fetch(cx.account(), draft.finish(&method, body)?)
         .await?;
     check(&response)?;
-    let reply: Value = hearth_core::json::from_slice(response.body()).unwrap_or_default();
+    // Harmless: a response that is not JSON has no token, which is an error below.
+    let reply: Value = hearth_core::json::from_slice(response.body()).unwrap_or(Value::Null);
     let missing = || CallError::new("Unauthorized", "The server sent no access token.", 400);
     Ok(Token {
         text: reply["access_token"]
@@ -260,6 +261,7 @@ fn pairs(parameters: Option<Vec<HttpParam>>) -> Vec<(String, String)> {
 
 /// Adds fields to an input that is an object.
 fn with_fields(input: &str, fields: Vec<(String, String)>) -> String {
+    // Harmless: any other input is sent unchanged, because it cannot have fields.
     let Ok(Value::Object(mut all)) = hearth_core::json::from_accepted(input.as_bytes()) else {
         return input.to_owned();
     };

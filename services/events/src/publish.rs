@@ -8,6 +8,7 @@ use hearth_kit::{Context, Error, pattern};
 use hearth_traces::ServiceSegment;
 use serde_json::Value;
 
+use crate::deliver::{TRANSFORM_FAILED, TargetInput};
 use crate::documents::{Bus, RuleView};
 use crate::event::{self, Event};
 use crate::input::{MatchedRule, input};
@@ -113,12 +114,18 @@ impl PublishedEvent<'_> {
             at: &at,
         };
         let sending = rule.rule.targets.iter().map(|target| async {
-            let Some(input) = input(target, self.event, self.text, matched) else {
-                let reason = "The output of the input transformer is not JSON or is too large.";
-                let outcome = DeliveryOutcome::dropped(reason);
-                home.reporter(MODEL.client, &rule.name).outcome(&outcome);
-                metrics::count(home, &rule.name, &["FailedInvocations"]);
-                return Ok(());
+            let dead_letters = target.dead_letter_config.as_ref();
+            let input = match input(target, self.event, self.text, matched) {
+                Some(input) => TargetInput::Ready(input),
+                None if dead_letters.is_some_and(|config| config.arn.is_some()) => {
+                    TargetInput::Untransformed(self.text.to_owned())
+                }
+                None => {
+                    let outcome = DeliveryOutcome::dropped(TRANSFORM_FAILED);
+                    home.reporter(MODEL.client, &rule.name).outcome(&outcome);
+                    metrics::count(home, &rule.name, &["FailedInvocations"]);
+                    return Ok(());
+                }
             };
             let target = Target {
                 http_parameters: target

@@ -83,7 +83,7 @@ pub(crate) async fn start_replay(
 ) -> Result<StartReplayResponse, Error> {
     let ms = |time: hearth_aws_protocol::Timestamp| {
         u64::try_from(time.0.unix_timestamp())
-            .unwrap_or_default()
+            .unwrap_or(0)
             .saturating_mul(1_000)
     };
     let (from_ms, to_ms) = (ms(input.event_start_time), ms(input.event_end_time));

@@ -53,6 +53,7 @@ impl RuleCache {
         let matches = |rule: &&Arc<RuleView>| {
             let pattern = rule.pattern.as_ref();
             let matched = pattern.map_or(Ok(false), |pattern| pattern.matches(event));
+            // Harmless: the only error is an exceeded limit, which is logged and counted here.
             matched.unwrap_or_else(|_| {
                 let outcome = DeliveryOutcome::dropped("The event is too large for the pattern.");
                 cx.reporter(MODEL.client, &rule.name).outcome(&outcome);

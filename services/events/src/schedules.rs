@@ -104,7 +104,7 @@ async fn fire(cx: &Context, tick: &RuleTick) -> Result<DeliveryOutcome, Error> {
         region: &cx.region,
         unix_ms: tick.at_ms,
     };
-    let detail = RawValue::from_string("{}".to_owned()).unwrap_or_default();
+    let detail = RawValue::from_string("{}".to_owned()).expect("an empty object is JSON");
     let mut event = Event::new(tick.id(), "aws.events", "Scheduled Event", detail, origin);
     event.resources = vec![rule_arn(cx, &tick.rule)];
     let (text, event) = event.json()?;

@@ -246,6 +246,33 @@ fn an_event_that_cannot_be_delivered_ends_in_the_dead_letter_queue() {
 }
 
 #[test]
+fn an_event_whose_input_transformer_fails_goes_to_the_dead_letter_queue() {
+    let world = TestEnv::new();
+    let transformer = json!({"InputPathsMap": {"n": "$.detail.n"}, "InputTemplate": "[<n><n>]"});
+    let mut target = json!({"Arn": FUNCTION, "DeadLetterConfig": {"Arn": QUEUE}});
+    target["InputTransformer"] = transformer;
+    world.rule("default", "a", &json!({"source": ["shop"]}), target);
+    world.put("default", &json!({"n": 1}));
+    assert_eq!(taken(&world.function).len(), 1);
+    assert!(taken(&world.queue).is_empty());
+    world.put("default", &json!({"n": true}));
+    assert!(taken(&world.function).is_empty());
+    let letter = taken(&world.queue).remove(0);
+    let code = &letter["MessageAttributes"]["ERROR_CODE"]["StringValue"];
+    assert_eq!(code, "INVALID_JSON");
+    let event: Value = serde_json::from_str(letter["MessageBody"].as_str().unwrap()).unwrap();
+    assert_eq!(event["detail"], json!({"n": true}));
+}
+
+#[test]
+fn an_unreadable_bus_policy_is_an_error_and_not_an_empty_policy() {
+    assert!(crate::buses::statements(None).unwrap().is_empty());
+    assert!(crate::buses::statements(Some("{")).is_err());
+    let one = crate::buses::statements(Some(r#"{"Statement": {"Sid": "a"}}"#));
+    assert_eq!(one.unwrap(), [json!({"Sid": "a"})]);
+}
+
+#[test]
 fn a_rule_fires_by_the_clock_and_each_time_once() {
     let world = TestEnv::new();
     let rule = json!({"Name": "tick", "ScheduleExpression": "rate(5 minutes)"});

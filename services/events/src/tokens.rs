@@ -42,7 +42,7 @@ impl TokenCache {
 
 /// Returns the cache key for credentials.
 fn key(credentials: &ConnectionCredentials) -> String {
-    serde_json::to_string(credentials).unwrap_or_default()
+    serde_json::to_string(credentials).expect("all keys of this JSON are strings")
 }
 
 /// Returns a valid token of a client.
