@@ -196,6 +196,7 @@ pub(crate) fn derived_topic_attributes(
         add("ContentBasedDeduplication", "false".to_owned());
     }
     let retries = attributes.get("DeliveryPolicy");
+    // Harmless: the same parser accepted the policy before it was stored.
     let retries = retries.and_then(|text| DeliveryRetryPolicy::from_topic_policy(text).ok());
     let effective = json!({"http": {
         "defaultHealthyRetryPolicy": retries.unwrap_or_default(),

@@ -138,6 +138,7 @@ async fn create_topic(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallErr
                 return Err(CallError::new("AlreadyExists", text, 400));
             }
             Err(failure) if !failure.is_not_found() => return Err(failure),
+            // Harmless: the topic does not exist, so its name is free.
             Err(_) => {}
         }
     }

@@ -36,7 +36,6 @@ struct SubscriberRef {
     /// The name of the subscription's document.
     name: String,
     /// The id of the message, by which operators find its deliveries.
-    #[serde(default)]
     message: String,
     /// A copy of the subscription, for a subscribe or unsubscribe confirmation. The stored
     /// subscription may be deleted before the delivery.
@@ -241,6 +240,7 @@ impl SubscriberDelivery<'_> {
     }
 
     /// Returns the retry policy: the subscription's, then the topic's.
+    // Harmless: the same parsers accepted the policies before they were stored.
     fn retries(&self) -> DeliveryRetryPolicy {
         if !endpoints::is_web(&self.subscription.protocol) {
             return DeliveryRetryPolicy::OF_SERVICES;

@@ -55,7 +55,13 @@ pub(crate) struct TopicView {
 impl TopicView {
     pub(crate) fn of(topic: Topic) -> Self {
         let policy = topic.attributes.get("Policy");
-        let policy = policy.and_then(|text| hearth_core::json::from_str(text).ok());
+        let policy = policy.map(|text| match hearth_core::json::from_str(text) {
+            Ok(policy) => policy,
+            Err(error) => {
+                tracing::warn!(%error, "a topic's policy cannot be read, so it denies all access");
+                Policy::deny_all()
+            }
+        });
         Self { topic, policy }
     }
 }
@@ -110,6 +116,8 @@ impl Subscription {
     }
 
     /// Returns the ARN of the queue for messages that cannot be delivered.
+    // Harmless: the policy was parsed before it was stored. Without a queue, the message log keeps
+    // a failed message.
     pub(crate) fn dead_letters(&self) -> Option<String> {
         let policy = self.attributes.get("RedrivePolicy")?;
         let policy: serde_json::Value = hearth_core::json::from_str(policy).ok()?;
@@ -177,5 +185,20 @@ impl WatchedDocument for Certificate {
 
     fn ids(view: &Self) -> Vec<String> {
         vec![view.id.clone()]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_policy_denies_all_access() {
+        let view = TopicView::of(Topic {
+            id: "id".to_owned(),
+            attributes: BTreeMap::from([("Policy".to_owned(), "{".to_owned())]),
+            deleted: 0,
+        });
+        assert_eq!(view.policy, Some(Policy::deny_all()));
     }
 }

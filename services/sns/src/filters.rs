@@ -50,7 +50,10 @@ impl FilterPolicy {
             pattern: None,
             is_for_body,
         };
-        Some(Self::parse(text, is_for_body).unwrap_or(none))
+        let parsed = Self::parse(text, is_for_body).inspect_err(|reason| {
+            tracing::warn!(%reason, "a stored filter policy is unreadable and matches nothing");
+        });
+        Some(parsed.unwrap_or(none))
     }
 
     /// Parses a policy.
@@ -129,9 +132,11 @@ fn combinations(fields: &Map<String, Value>, depth: usize, before: usize) -> Opt
 /// objects, so that no comparison matches them.
 pub(crate) fn object(attributes: &BTreeMap<String, PublishedAttribute>) -> Value {
     let value = |one: &PublishedAttribute| match &*one.kind {
+        // Harmless: an array that is not JSON is compared as a string.
         "String.Array" => hearth_core::json::from_accepted(one.value.as_bytes())
             .unwrap_or_else(|_| one.value.clone().into()),
         kind if kind.starts_with("Number") => {
+            // Harmless: a number that JSON cannot express matches no numeric comparison.
             hearth_core::json::from_str(&one.value).unwrap_or(Value::Null)
         }
         _ if one.is_binary() => Value::Object(Map::new()),

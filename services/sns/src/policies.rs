@@ -58,8 +58,7 @@ pub(crate) fn authorize<'a>(
         let named = |member: &str| members.named.get(member).and_then(Value::as_str);
         let topic = arn::topic_member(named("TopicArn"), named("TargetArn"))?;
         let topic = topic.map(|(_, arn)| arn).or_else(|| named("ResourceArn"));
-        // A malformed ARN is not rejected here, because the handler returns the proper error for
-        // it.
+        // Harmless: the handler returns the proper error for a malformed ARN.
         let topic = match (topic, named("SubscriptionArn")) {
             (Some(arn), _) => arn::topic(cx, "TopicArn", arn).ok(),
             (None, Some(arn)) => arn::subscription(cx, arn).ok().map(|(topic, _)| topic),
@@ -90,6 +89,7 @@ pub(crate) fn authorize<'a>(
         // the account must be allowed by their identity policies.
         let is_service = matches!(cx.caller.identity, Identity::Service { .. });
         let default = is_service.then(|| default_policy(resource, topic.account.as_str()));
+        // Harmless: without a policy, a service principal is denied.
         let default: Option<Policy> = default.and_then(|one| serde_json::from_value(one).ok());
         let configured = view.as_ref().and_then(|view| view.policy.as_ref());
         let question = AccessQuery {
@@ -181,7 +181,10 @@ async fn change(
         let attributes = &mut found.value.attributes;
         let configured = attributes
             .get("Policy")
-            .and_then(|text| hearth_core::json::from_str(text).ok());
+            .map(|text| hearth_core::json::from_str::<Value>(text));
+        let configured = configured.transpose().map_err(|error| {
+            Error::internal_failure(format!("The topic's policy cannot be read: {error}"))
+        })?;
         let mut policy =
             configured.unwrap_or_else(|| default_policy(&topic_arn, arn.account.as_str()));
         let statements = &mut policy["Statement"];

@@ -40,6 +40,7 @@ impl Sequence {
         let last = self
             .0
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, step);
+        // Harmless: `step` always returns a number, so the update cannot fail.
         let number = last.ok().and_then(step).unwrap_or(least);
         format!("1{number:019}")
     }
@@ -128,6 +129,7 @@ impl PublishTarget {
             let outcome = match accepted {
                 Ok(true) => return true,
                 Ok(false) => DeliveryOutcome::Filtered,
+                // Harmless: the only error is an exceeded limit, which is logged and counted here.
                 Err(_) => {
                     let failed = [("NumberOfNotificationsFailed", "Count", 1.0)];
                     metrics::count(&self.home, &self.topic_arn, &failed);

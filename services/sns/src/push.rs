@@ -226,9 +226,13 @@ pub(crate) async fn set_application(
     let changed = cx.update(name, |found: &mut StoredDocument<PushApp>| {
         found.value.attributes.extend(attributes.clone());
         let known = found.secret.as_deref().unwrap_or("{}");
-        let mut all: Attributes = hearth_core::json::from_str(known).unwrap_or_default();
+        // The parser's error may quote a credential.
+        let mut all: Attributes = hearth_core::json::from_str(known).map_err(|_| {
+            Error::internal_failure("The application's credentials cannot be read.")
+        })?;
         all.extend(secrets.clone());
-        found.secret = serde_json::to_string(&all).ok();
+        found.secret =
+            Some(serde_json::to_string(&all).expect("all keys of this JSON are strings"));
         Ok(())
     });
     changed.await?.ok_or_else(no_app)

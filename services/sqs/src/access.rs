@@ -26,6 +26,7 @@ const SHARED: [&str; 8] = [
 fn named_queue(cx: &Context, members: &InputMembers) -> Option<QueueRef> {
     let text = |member: &str| members.named.get(member).and_then(Value::as_str);
     if let Some(url) = text("QueueUrl") {
+        // Harmless: the handler returns the proper error for a malformed URL.
         return QueueRef::from_url(cx, url).ok();
     }
     if let Some(arn) = text("SourceArn") {

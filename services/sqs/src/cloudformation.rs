@@ -72,8 +72,10 @@ async fn queue(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     // otherwise take over a queue that it did not create.
     if !job.is_own("QueueName") {
         let known = job.call("sqs", "GetQueueUrl", json!({ "QueueName": name }));
-        if known.await.is_ok() {
-            return Err(name_conflict("AWS::SQS::Queue", &name));
+        match known.await {
+            Ok(_) => return Err(name_conflict("AWS::SQS::Queue", &name)),
+            Err(failure) if failure.is_not_found() => {}
+            Err(failure) => return Err(failure),
         }
     }
     let input = json!({ "QueueName": name, "Attributes": attributes, "tags": job.tag_map() });

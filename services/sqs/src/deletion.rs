@@ -78,8 +78,9 @@ pub(crate) async fn delete_queue(cx: &Context, input: DeleteQueueRequest) -> Res
         })?;
         if home.commit(plan).await? {
             let target = found.value.target(&address);
-            // A failed purge is ignored, because the deletion of the queue is already committed.
+            // Harmless: the tombstone's timer purges the queue again.
             drop(home.platform.messages().purge(&target).await);
+            // Harmless: the timers of stored documents are rebuilt periodically.
             drop(home.set_timers(&address.name, &tombstone).await);
             return Ok(());
         }
@@ -99,7 +100,7 @@ pub(crate) async fn wait(
         let rest = known_until.saturating_sub(cx.platform.unix_ms());
         let rest = Duration::from_millis(rest.min(MIRRORED_MS));
         cx.platform.wait(rest).await;
-        // This is the last chance to rebuild the purge. Without it, the old messages expire.
+        // Harmless: without this last chance to rebuild the purge, the old messages expire.
         drop(cx.set_timers(name, &found.value).await);
         plan.delete(&found);
     }

@@ -7,6 +7,7 @@ use hearth_core::store::Key;
 use hearth_kit::messages::Target;
 use hearth_kit::{Context, DocumentType, Error, StoredDocument, WatchedDocument};
 use serde::{Deserialize, Serialize};
+use tracing::warn;
 
 use crate::address::QueueRef;
 use crate::attributes::Attributes;
@@ -54,9 +55,18 @@ pub(crate) struct QueueView {
 impl QueueView {
     fn of(queue: Queue) -> Self {
         let text = |name: &str| queue.attributes.get(name);
-        // Parse errors are ignored, because policies are validated before they are stored.
-        let policy = text("Policy").and_then(|text| hearth_core::json::from_str(text).ok());
-        let redrive = text("RedrivePolicy").and_then(|text| RedrivePolicy::read(text).ok());
+        let policy = text("Policy").map(|text| match hearth_core::json::from_str(text) {
+            Ok(policy) => policy,
+            Err(error) => {
+                warn!(%error, "a queue's policy cannot be read, so it denies all access");
+                Policy::deny_all()
+            }
+        });
+        let redrive = text("RedrivePolicy").and_then(|text| {
+            RedrivePolicy::read(text)
+                .inspect_err(|reason| warn!(%reason, "a stored redrive policy cannot be read"))
+                .ok()
+        });
         Self {
             policy,
             redrive,
@@ -75,6 +85,7 @@ impl WatchedDocument for Queue {
 
 impl Queue {
     /// Returns the value of an attribute that is a number.
+    // Harmless: numeric attributes are checked and normalized before they are stored.
     pub(crate) fn number(&self, name: &str) -> u64 {
         let text = self.attributes.get(name);
         text.and_then(|text| text.parse().ok()).unwrap_or_default()
@@ -106,10 +117,12 @@ impl Queue {
     }
 
     /// Returns the policy that says which queues may use this queue as their dead-letter queue.
-    pub(crate) fn redrive_allow_policy(&self) -> RedriveAllowPolicy {
+    pub(crate) fn redrive_allow_policy(&self) -> Result<RedriveAllowPolicy, Error> {
         let text = self.attributes.get("RedriveAllowPolicy");
-        let allowed = text.and_then(|text| RedriveAllowPolicy::read(text).ok());
-        allowed.unwrap_or_default()
+        let allowed = text.map(|text| RedriveAllowPolicy::read(text)).transpose();
+        Ok(allowed
+            .map_err(Error::internal_failure)?
+            .unwrap_or_default())
     }
 
     /// Returns the address under which the message log stores this queue's messages.

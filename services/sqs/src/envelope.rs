@@ -48,7 +48,6 @@ pub(crate) struct MessageMetadata {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) source: Option<String>,
     /// The number of times that the message was moved to another queue.
-    #[serde(default)]
     pub(crate) moves: u32,
 }
 

@@ -100,9 +100,9 @@ pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
             let passed_ms = cx.platform.unix_ms() % MINUTE_MS;
             let pause = Duration::from_millis(MINUTE_MS - passed_ms);
             cx.platform.wait(pause).await;
-            // A failure is ignored. If the message log is unavailable, this minute has no depth
-            // metrics.
-            drop(schedule_counts(&cx).await);
+            if let Err(error) = schedule_counts(&cx).await {
+                tracing::info!(?error, "the depths of queues are not measured this minute");
+            }
         }
     })
 }
@@ -120,6 +120,7 @@ async fn measure(cx: &Context) {
     let counting = futures::stream::iter(queues);
     let counting = counting.for_each_concurrent(AT_ONCE, |(address, view)| async move {
         let target = view.queue.target(&address);
+        // Harmless: the queue has no depth metrics for this minute.
         if let Ok(counts) = cx.platform.messages().count(&target).await {
             depths(cx, &address, counts);
         }

@@ -212,6 +212,7 @@ fn handle(task: &MoveTask) -> String {
 }
 
 /// Parses a task handle into the task's id and the ARN of its source queue.
+// Harmless: the handler rejects a handle that cannot be parsed.
 pub(crate) fn read_handle(text: &str) -> Option<(String, String)> {
     let parts: Value = hearth_core::json::from_slice(&STANDARD.decode(text).ok()?).ok()?;
     let part = |name: &str| parts.get(name)?.as_str().map(str::to_owned);
@@ -292,16 +293,16 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
         if let Some(outcome) = deletion::attempt(cx, &attempt.to).await {
             return outcome;
         }
+        let second = Duration::from_secs(1);
         let is_known = match cx.get::<MoveTask>(&attempt.to).await {
             Ok(found) => found.is_some(),
-            Err(_) => true,
+            Err(error) => return DeliveryOutcome::interrupted(second, error),
         };
         // The delivery is queued before the task is stored, so a missing task is given up only
         // after `STORED_AFTER`.
         if !is_known && attempt.age > STORED_AFTER {
             return DeliveryOutcome::Done;
         }
-        let second = Duration::from_secs(1);
         match continue_task(cx, &attempt.to).await {
             Ok(true) => DeliveryOutcome::Done,
             Ok(false) => DeliveryOutcome::Again { after: second },

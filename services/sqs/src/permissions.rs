@@ -30,7 +30,10 @@ async fn change_policy(
     change(cx, address, |attributes| {
         let configured = attributes
             .get("Policy")
-            .and_then(|text| hearth_core::json::from_str(text).ok());
+            .map(|text| hearth_core::json::from_str::<Value>(text));
+        let configured = configured.transpose().map_err(|error| {
+            Error::internal_failure(format!("The queue's policy cannot be read: {error}"))
+        })?;
         let new = || json!({"Version": "2012-10-17", "Id": id, "Statement": []});
         let mut policy: Value = configured.unwrap_or_else(new);
         let statements = &mut policy["Statement"];

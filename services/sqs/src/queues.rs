@@ -90,6 +90,7 @@ async fn check_redrive(
         return Ok(());
     };
     let reject = |reason: &str| invalid_parameter(text, "RedrivePolicy", reason);
+    // Harmless: an unreadable policy is rejected below.
     let target = RedrivePolicy::read(text).ok();
     let target = target.and_then(|policy| QueueRef::from_arn(&policy.dead_letter_target_arn));
     let target = target.ok_or_else(|| reject("Invalid value for deadLetterTargetArn."))?;
@@ -106,7 +107,7 @@ async fn check_redrive(
             "Dead-letter queue must be same type of queue as the source.",
         ));
     }
-    if !found.queue.redrive_allow_policy().allows(&address.arn(cx)) {
+    if !found.queue.redrive_allow_policy()?.allows(&address.arn(cx)) {
         return Err(reject(
             "The redrive allow policy of the dead-letter queue does not allow this queue.",
         ));
@@ -287,6 +288,7 @@ pub(crate) async fn list_dead_letter_source_queues(
 /// Whether the queue's dead-letter queue is the one with this ARN.
 pub(crate) fn is_source(queue: &Queue, arn: &str) -> bool {
     let policy = queue.attributes.get("RedrivePolicy");
+    // Harmless: the queue's view logs an unreadable policy, and moves no messages.
     let policy = policy.and_then(|text| RedrivePolicy::read(text).ok());
     policy.is_some_and(|policy| policy.dead_letter_target_arn == arn)
 }

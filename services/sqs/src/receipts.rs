@@ -150,7 +150,7 @@ pub(crate) fn hidden_ms(seconds: i32) -> Result<u64, Error> {
         let reason = "VisibilityTimeout must be an integer between 0 and 43200";
         return Err(invalid_parameter(seconds, "VisibilityTimeout", reason));
     }
-    Ok(u64::try_from(seconds).unwrap_or_default() * 1_000)
+    Ok(u64::try_from(seconds).unwrap_or(0) * 1_000)
 }
 
 pub(crate) async fn delete_message(cx: &Context, input: DeleteMessageRequest) -> Result<(), Error> {

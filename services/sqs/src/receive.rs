@@ -85,6 +85,7 @@ async fn receive(
     let begin = cx.platform.unix_ms();
     let requested = |wait_ms| LeaseRequest {
         from: LeaseSource::Target(queue.target(address)),
+        // Harmless: the count was checked to be from 1 to 10.
         count: count
             .and_then(|count| u32::try_from(count).ok())
             .unwrap_or(1),
@@ -106,6 +107,7 @@ async fn receive(
                 return Err(Error::new(codes::OVER_LIMIT, error.message));
             }
             Err(error) if passed > wait_ms.max(ELECTION_MS) => return Err(from_log_error(error)),
+            // Harmless: this outlasts an election. A lasting error is returned above.
             Err(_) => {
                 cx.platform.wait(PAUSE).await;
                 continue;
@@ -286,7 +288,7 @@ pub(crate) async fn release(cx: &Context, leased: &QueueLease) {
     let until = UnixMs(cx.platform.unix_ms());
     let step = MessageStep::Hold { until };
     let reporter = cx.reporter("sqs", &leased.message.target.key.name);
-    // A failure is reported, and the message becomes visible when its lease expires.
+    // Harmless: `settle` reports its failure, and the lease then expires.
     drop(reporter.settle(std::slice::from_ref(leased), &step).await);
 }
 

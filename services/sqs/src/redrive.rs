@@ -24,7 +24,8 @@ pub(crate) struct RedrivePolicy {
 impl RedrivePolicy {
     /// Parses a policy. The error is the reason in AWS's response.
     pub(crate) fn read(text: &str) -> Result<Self, String> {
-        let policy: Value = hearth_core::json::from_str(text).unwrap_or_default();
+        // Harmless: a text that is not JSON is rejected below.
+        let policy: Value = hearth_core::json::from_str(text).unwrap_or(Value::Null);
         let policy = policy.as_object();
         let policy = policy.ok_or("Redrive policy is not a valid JSON map.")?;
         let member = |name: &str| {
@@ -53,7 +54,7 @@ impl RedrivePolicy {
 
     /// Returns the policy in AWS's format.
     pub(crate) fn text(&self) -> String {
-        serde_json::to_string(self).unwrap_or_default()
+        serde_json::to_string(self).expect("all keys of this JSON are strings")
     }
 }
 

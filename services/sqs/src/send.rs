@@ -272,7 +272,7 @@ fn delay(queue: &Queue, provided: Option<i32>, is_fifo: bool) -> Result<u64, Err
             let reason = "DelaySeconds must be >= 0 and <= 900.";
             return Err(invalid_parameter(delay, "DelaySeconds", reason));
         }
-        Some(delay) if !is_fifo => u64::try_from(delay).unwrap_or_default(),
+        Some(delay) if !is_fifo => u64::try_from(delay).unwrap_or(0),
         _ => queue.number("DelaySeconds"),
     })
 }
