@@ -101,6 +101,7 @@ async fn flush(cx: &Context, attempt: &DeliveryAttempt) -> Result<DeliveryOutcom
         return Ok(DeliveryOutcome::Done);
     };
     let destination = found.value.read();
+    let destination = destination.map_err(|error| error.message().to_owned())?;
     let buffer = found.value.buffer(cx.account(), name);
     let LeasedBatch { leased, is_full } = lease(cx, &buffer, &destination).await?;
     if leased.is_empty() {
@@ -193,7 +194,7 @@ async fn release_records(cx: &Context, leased: &[QueueLease], counts: bool) {
     };
     if let Some(first) = leased.first() {
         let reporter = cx.reporter(RECORDS, &first.message.target.key.name);
-        // A failure is reported.
+        // Harmless: `settle` reports its failure, and the leases then expire.
         drop(reporter.settle(leased, &step).await);
     }
 }
@@ -292,7 +293,7 @@ async fn write(
     error: Option<&str>,
     parts: Vec<&[u8]>,
 ) -> Result<(), String> {
-    let at = i64::try_from(cx.platform.unix_ms() / 1_000).unwrap_or_default();
+    let at = i64::try_from(cx.platform.unix_ms() / 1_000).unwrap_or(0);
     let at = OffsetDateTime::from_unix_timestamp(at).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     let id = cx.uuid();
     let facts = PrefixVariables {

@@ -46,10 +46,11 @@ impl Stream {
         }
     }
 
-    pub(crate) fn read(&self) -> Destination {
+    pub(crate) fn read(&self) -> Result<Destination, Error> {
         let destination = Value::Object(self.destination.clone());
-        // Parsing cannot fail, because the same members were parsed before they were stored.
-        serde_json::from_value(destination).unwrap_or_default()
+        serde_json::from_value(destination).map_err(|error| {
+            Error::internal_failure(format!("The stream's destination cannot be read: {error}"))
+        })
     }
 }
 
@@ -73,7 +74,7 @@ impl Destination {
     /// Returns the maximum time for which a record is buffered.
     pub(crate) fn interval(&self) -> Duration {
         let seconds = self.buffering_hints.interval_in_seconds.unwrap_or(300);
-        Duration::from_secs(u64::try_from(seconds).unwrap_or_default())
+        Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
     }
 
     /// Returns the parameters of the first processor of the type `kind`, as names and values.

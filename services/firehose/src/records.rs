@@ -99,10 +99,10 @@ fn delivery_id(stream: &Stream, wait: Duration, now_ms: u64) -> String {
 impl TimerSource for Stream {
     fn timers(&self, cx: &Context, name: &str) -> Result<Vec<Timer>, Error> {
         let details = JsonBody::from_value(&self.id);
-        let (wait, now_ms) = (self.read().interval().max(WAIT_MIN), cx.platform.unix_ms());
+        let (wait, now_ms) = (self.read()?.interval().max(WAIT_MIN), cx.platform.unix_ms());
         Ok(vec![Timer {
             id: delivery_id(self, wait, now_ms),
-            at_ms: now_ms + u64::try_from(wait.as_millis()).unwrap_or_default(),
+            at_ms: now_ms + u64::try_from(wait.as_millis()).unwrap_or(0),
             message: TimerMessage::Delivery(Delivery {
                 service: "firehose",
                 to: name.to_owned(),

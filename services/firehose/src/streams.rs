@@ -75,7 +75,8 @@ pub(crate) async fn create(
         destination,
     };
     let request = members.get("Tags").cloned().unwrap_or_default();
-    let tags = TAGS.create(serde_json::from_value::<Vec<Tag>>(request).ok())?;
+    let tags = serde_json::from_value::<Option<Vec<Tag>>>(request);
+    let tags = TAGS.create(tags.map_err(|error| invalid(error.to_string()))?)?;
     let mut plan = cx.plan();
     let too_many = Error::new(
         codes::LIMIT_EXCEEDED,
@@ -182,8 +183,7 @@ pub(crate) async fn delete(
         plan.delete(&found);
         if cx.commit(plan).await? {
             let buffer = found.value.buffer(cx.account(), &name);
-            // A failed purge is ignored, because the message log deletes leftover records after a
-            // day.
+            // Harmless: the message log deletes leftover records after a day.
             drop(cx.platform.messages().purge(&buffer).await);
             return Ok(DeleteDeliveryStreamOutput::default());
         }

@@ -36,7 +36,7 @@ pub async fn pass(
     };
     let passed = carry(cx, &facts, batch).await;
     if let Err(failure) = &passed {
-        // A logging failure must not stop the pipe.
+        // Harmless: the reader logs the same failure, and the pipe must continue.
         drop(log(cx, &facts, failure).await);
     }
     passed

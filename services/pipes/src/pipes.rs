@@ -48,6 +48,7 @@ fn reason(source: &Mapping) -> String {
         Ok(kind @ SourceKind::DocumentDb) => {
             format!("Hearth reads no {}: the pipe gets no events.", kind.name())
         }
+        // Harmless: the kind of a stored source was checked when the pipe was created.
         Ok(_) | Err(_) => "USER_INITIATED".to_owned(),
     }
 }
@@ -333,9 +334,16 @@ pub(crate) async fn list_pipes(
         let start = start.as_deref().unwrap_or_default();
         text.starts_with(start)
     };
+    let mut unreadable = None;
     let show = |found: StoredDocument<Pipe>| {
         let pipe = found.value;
-        let settings = PipeSettings::from_pipe(&pipe).ok()?;
+        let settings = match PipeSettings::from_pipe(&pipe) {
+            Ok(settings) => settings,
+            Err(error) => {
+                unreadable = Some(error);
+                return None;
+            }
+        };
         let now = state(pipe.source.enabled);
         let is_requested = states
             .iter()
@@ -363,6 +371,9 @@ pub(crate) async fn list_pipes(
         show,
     );
     let (pipes, next_token) = listed.await?;
+    if let Some(error) = unreadable {
+        return Err(error);
+    }
     Ok(ListPipesResponse {
         pipes: Some(pipes),
         next_token,

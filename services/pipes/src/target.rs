@@ -117,10 +117,7 @@ pub(crate) fn check(settings: &PipeSettings) -> Result<(), Error> {
 pub(crate) fn arrays(events: &[OutgoingEvent], max_bytes: usize) -> Vec<(Range<usize>, String)> {
     let mut arrays: Vec<(Range<usize>, String)> = Vec::new();
     for (place, OutgoingEvent { input, .. }) in events.iter().enumerate() {
-        let item = match serde_json::from_str::<serde::de::IgnoredAny>(input) {
-            Ok(_) => input.clone(),
-            Err(_) => Value::from(input.as_str()).to_string(),
-        };
+        let item = as_json(input);
         match arrays.last_mut() {
             Some((places, array)) if array.len() + item.len() < max_bytes => {
                 array.pop();
@@ -171,10 +168,16 @@ pub(crate) async fn request(
         _ => failure,
     })?;
     let body = String::from_utf8_lossy(response.body());
-    Ok(match serde_json::from_str::<serde::de::IgnoredAny>(&body) {
-        Ok(_) => body.into_owned(),
-        Err(_) => Value::from(body).to_string(),
-    })
+    Ok(as_json(&body))
+}
+
+/// Returns a text unchanged if it is JSON, and otherwise as a JSON string.
+fn as_json(text: &str) -> String {
+    if hearth_core::json::is_well_formed(text) {
+        text.to_owned()
+    } else {
+        Value::from(text).to_string()
+    }
 }
 
 /// Converts the HTTP parameters of an enrichment or a target to the common type. The conversion
@@ -233,6 +236,7 @@ async fn to_web(
         match request(cx, &settings.target, parameters.clone(), event).await {
             Ok(_) => {}
             Err(failure) if failed.len() + 1 == events.len() => return Err(failure),
+            // Harmless: the event is reported as failed, so its source retries it.
             Err(_) => failed.push(place),
         }
     }
@@ -275,6 +279,7 @@ async fn to_function(
                 None => failed.places.extend(places),
             },
             Err(failure) if places.start == 0 => return Err(failure),
+            // Harmless: the events are reported as failed, so their source retries them.
             Err(_) => failed.places.extend(places),
         }
     }

@@ -33,7 +33,7 @@ fn missing(document: &str) -> Error {
 
 fn ms(at: Timestamp) -> u64 {
     u64::try_from(at.0.unix_timestamp())
-        .unwrap_or_default()
+        .unwrap_or(0)
         .saturating_mul(1_000)
 }
 

@@ -168,14 +168,14 @@ async fn tick(
     let now = cx.platform.unix_ms();
     let schedule = found.value;
     let (age_s, _) = targets::retries(&schedule.target);
-    let age_ms = u64::try_from(age_s).unwrap_or_default() * 1_000;
+    let age_ms = u64::try_from(age_s).unwrap_or(0) * 1_000;
     let next = schedule.times.following(at_ms, now.saturating_sub(age_ms));
     if let Some(next) = next {
         cx.set_timer(tick_timer(name, series, next)?).await?;
     }
     let execution_id = id(&format!("{series} {at_ms} call"));
     let window_ms = u64::from(schedule.window_minutes.unwrap_or_default()) * 60_000;
-    let place = u64::from_str_radix(&execution_id[..8], 16).unwrap_or_default();
+    let place = u64::from_str_radix(&execution_id[..8], 16).unwrap_or(0);
     let pause = Duration::from_millis(place % window_ms.max(1));
     let mut target = schedule.target;
     let input = target.input.take();
@@ -205,7 +205,7 @@ async fn tick(
 
 /// Returns a time as AWS writes it: `2026-12-24T18:00:00Z`.
 fn time(unix_ms: u64) -> String {
-    let seconds = i64::try_from(unix_ms / 1_000).unwrap_or_default();
+    let seconds = i64::try_from(unix_ms / 1_000).unwrap_or(0);
     let at = OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     let (date, month) = (at.date(), u8::from(at.month()));
     let (hour, minute, second) = at.to_hms();
@@ -296,8 +296,8 @@ impl TargetCall {
         let (age_s, retries) = targets::retries(&self.target);
         let delay = BACKOFF.delay(number.saturating_sub(1));
         let age_ms = cx.platform.unix_ms().saturating_sub(self.at_ms);
-        let is_young = age_ms / 1_000 + delay.as_secs() <= u64::try_from(age_s).unwrap_or_default();
-        let has_left = number <= u32::try_from(retries).unwrap_or_default();
+        let is_young = age_ms / 1_000 + delay.as_secs() <= u64::try_from(age_s).unwrap_or(0);
+        let has_left = number <= u32::try_from(retries).unwrap_or(0);
         (failure.is_retryable() && is_young && has_left).then_some(delay)
     }
 

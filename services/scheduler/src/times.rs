@@ -13,6 +13,7 @@ use crate::documents::ScheduleTiming;
 struct IanaZone(TimeZone);
 
 impl Zone for IanaZone {
+    // Harmless: both time libraries support all years that a schedule can have.
     fn local(&self, at: OffsetDateTime) -> PrimitiveDateTime {
         let utc = PrimitiveDateTime::new(at.to_utc().date(), at.to_utc().time());
         let local = || {
@@ -34,6 +35,7 @@ impl Zone for IanaZone {
         local().unwrap_or(utc)
     }
 
+    // Harmless: a time outside the supported years is never reached.
     fn at(&self, local: PrimitiveDateTime) -> Option<OffsetDateTime> {
         let small = |number: u8| i8::try_from(number).ok();
         let local = DateTime::new(
@@ -54,6 +56,7 @@ impl Zone for IanaZone {
     }
 }
 
+// Harmless: an unknown zone is rejected when the schedule is stored.
 fn zone(name: Option<&str>) -> Option<IanaZone> {
     TimeZone::get(name.unwrap_or("UTC")).ok().map(IanaZone)
 }
