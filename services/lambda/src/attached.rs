@@ -4,6 +4,7 @@
 use hearth_aws_protocol::ApiError;
 use hearth_core::attached::FunctionSettingsChange;
 use hearth_core::control::ControlRequest;
+use hearth_core::error::ErrorCode;
 use hearth_core::function::Function;
 use hearth_core::name::{FunctionRef, function_arn};
 use hearth_core::tenant;
@@ -61,7 +62,11 @@ pub(super) async fn check_shared(
         .lookups
         .find(&function, lambda(cx).now())
         .await;
-    let latest = found.ok().and_then(|record| record.find(None, 0));
+    let latest = match found {
+        Ok(record) => record.find(None, 0),
+        Err(error) if error.code == ErrorCode::NotFound => None,
+        Err(error) => return Err(api_error(error)),
+    };
     let isolates = latest.is_some_and(|version| version.isolates_tenants);
     tenant::check_shared(isolates, what).map_err(api_error)
 }

@@ -43,6 +43,7 @@ const FOR_OTHERS: [&str; 17] = [
 ];
 
 /// Checks that the caller may run an operation with these members.
+// Harmless: the handler, or `target_function`, rejects an invalid function name.
 pub(crate) fn authorize<'a>(
     cx: &'a Context,
     operation: &'static Operation,
@@ -97,6 +98,7 @@ async fn load_into_catalog(cx: &Context, function: &FunctionRef) -> Result<(), A
     let lambda = lambda(cx);
     match lambda.functions.lookups.find(function, lambda.now()).await {
         Err(error) if error.code != ErrorCode::NotFound => Err(api_error(error)),
+        // Harmless: the only error left is `NotFound`, and such a function has no policy.
         Ok(_) | Err(_) => Ok(()),
     }
 }
@@ -263,6 +265,7 @@ fn named_function(scope: &NameScope, members: &Members) -> Result<Option<Functio
         Arn::parse(arn).is_none_or(|arn| matches!(arn.type_and_id().0, "function" | ""))
     });
     let arn = text(members, "ResourceArn").or(tagged);
+    // Harmless: the ARN may name another kind of resource, which is authorized by that ARN.
     let by_arn = || FunctionRef::resolve(arn?, qualifier, scope).ok();
     Ok(named.transpose()?.or_else(by_arn))
 }
@@ -320,6 +323,7 @@ fn resource(scope: &NameScope, function: Option<&FunctionRef>, members: &Members
         let version = members.get("VersionNumber").and_then(Value::as_u64);
         return match arn.parse::<LayerArn>() {
             Ok(layer) => LayerArn { version, ..layer }.to_string(),
+            // Harmless: the text is authorized as it is, and the handler rejects it.
             Err(_) => arn,
         };
     }
@@ -334,6 +338,7 @@ fn resource(scope: &NameScope, function: Option<&FunctionRef>, members: &Members
 /// Normalizes an ARN in the same way as the handlers: the partition is always `aws`, even if the
 /// request names another one.
 fn normalize_arn(arn: &str) -> String {
+    // Harmless: any other ARN is normalized below.
     if let Ok(layer) = arn.parse::<LayerArn>() {
         return layer.to_string();
     }

@@ -137,6 +137,7 @@ fn machine_code(archive: &mut zip::ZipArchive<Cursor<&[u8]>>) -> Option<MachineC
             break;
         }
         // Decompress only files that are named like programs or libraries.
+        // Harmless: this only looks for machine code. An unreadable entry fails the extraction.
         let name = archive
             .by_index_raw(index)
             .ok()

@@ -42,6 +42,7 @@ pub(crate) async fn stored_keys(
         return Ok(facts);
     }
     let text = |name: &str| members.get(name).and_then(Value::as_str);
+    // Harmless: the handler rejects an invalid function name.
     let named = |name: &str| resolve(cx.account(), &cx.region, name, None).ok();
     if matches!(operation, "CreateFunction" | "UpdateFunctionConfiguration") {
         facts.declare("lambda:vpcids");
@@ -80,6 +81,7 @@ pub(crate) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
         match arn.type_and_id() {
             ("function", id) => {
                 let name = id.split(':').next().unwrap_or_default();
+                // Harmless: an invalid name has no known tags, and the handler rejects it.
                 let Ok(function) = resolve(cx.account(), &cx.region, name, None) else {
                     return Ok(None);
                 };

@@ -83,9 +83,9 @@ pub(super) fn check_update(
 ) -> Result<(), ApiError> {
     if let Some(sent) = member(&patch.other_fields, LOGGING) {
         let had = member(&before.other_fields, LOGGING).unwrap_or_default();
-        if let Ok(text) = serde_json::to_string(&merged_logging(had, sent)) {
-            patch.other_fields.insert(LOGGING.to_owned(), text);
-        }
+        let text = serde_json::to_string(&merged_logging(had, sent))
+            .expect("all keys of this JSON are strings");
+        patch.other_fields.insert(LOGGING.to_owned(), text);
     }
     if let Some(sent) = member(&patch.other_fields, VPC) {
         let had = member(&before.other_fields, VPC).unwrap_or_default();
@@ -146,6 +146,7 @@ fn access_point(config: &FunctionConfig) -> Option<String> {
     Some(files.into_iter().next()?.arn)
 }
 
+// Harmless: members are stored as the JSON of the types that are read here.
 fn member<T: DeserializeOwned>(
     retained: &std::collections::BTreeMap<String, String>,
     name: &str,

@@ -254,6 +254,7 @@ fn layers(config: &FunctionConfig) -> Option<Vec<Layer>> {
 }
 
 /// Returns a time in the form `2020-01-01T00:00:00.000+0000`.
+// Harmless: only a time after the year 9999 has no such form.
 pub(super) fn last_modified(at: UnixMs) -> String {
     let format = format_description!(
         "[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]+0000"
@@ -310,8 +311,8 @@ pub(super) fn key(config: &FunctionConfig) -> Option<String> {
     member(config, "KMSKeyArn").filter(|arn: &String| !arn.is_empty())
 }
 
-/// Parses a configuration member that is stored without effect. It was validated when it was sent,
-/// so a value that fails to parse is treated as not sent.
+/// Parses a configuration member that is stored without effect.
+// Harmless: members are stored as the JSON of the types that are read here.
 fn member<T: DeserializeOwned>(config: &FunctionConfig, name: &str) -> Option<T> {
     hearth_core::json::from_str(config.other_fields.get(name)?).ok()
 }

@@ -41,6 +41,7 @@ pub(super) async fn resolve(
     let declared = architectures.first().map_or("x86_64", String::as_str);
     let architecture = manifest::architecture(declared);
     let request = lambda(cx).code.registry.image(&reference, architecture);
+    // Harmless: the timeout becomes an error of the registry.
     let image = tokio::time::timeout(DEADLINE, request)
         .await
         .unwrap_or_else(|_| {

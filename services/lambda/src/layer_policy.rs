@@ -37,8 +37,10 @@ pub(super) async fn add(
     let arn = changed.arn(&cx.region).to_string();
     let statement = changed.policy.statements.get(&id);
     Ok(AddLayerVersionPermissionResponse {
-        statement: statement
-            .and_then(|statements| serde_json::to_string(&document(&id, statements, &arn)).ok()),
+        statement: statement.map(|statements| {
+            serde_json::to_string(&document(&id, statements, &arn))
+                .expect("all keys of this JSON are strings")
+        }),
         revision_id: Some(changed.policy.revision_id),
     })
 }

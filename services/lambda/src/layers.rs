@@ -108,6 +108,7 @@ pub(super) async fn get_by_arn(
             "The resource you requested does not exist.",
         ));
     }
+    // Harmless: `version_number` rejects zero.
     let version = version_number(
         layer
             .version
@@ -278,6 +279,7 @@ pub(super) async fn list(
 /// Returns the layer that a request names, by name or ARN.
 fn parse_layer_name(cx: &Context, name: &str) -> Result<LayerArn, ApiError> {
     let text = name;
+    // Harmless: any other text is parsed as an ARN below.
     if let Ok(name) = text.parse::<LayerName>() {
         return Ok(LayerArn {
             region: cx.region.to_string(),
@@ -338,6 +340,7 @@ pub(super) async fn contents(cx: &Context, arns: &[String]) -> Result<Vec<CodeRe
     let region = &cx.region;
     check_foreign(&cx.caller, region, arns)?;
     let mut found: Vec<LayerVersion> = Vec::new();
+    // Harmless: `layer::resolve` rejects an invalid ARN.
     for arn in arns.iter().filter_map(|arn| arn.parse::<LayerArn>().ok()) {
         found.extend(public_layers::find_or_build(cx, &arn).await?);
     }
@@ -362,6 +365,7 @@ pub(super) async fn contents(cx: &Context, arns: &[String]) -> Result<Vec<CodeRe
 /// Denies access to a layer that belongs to another account and is in another region. Only the
 /// account's own layers get the error that layers must be in the function's region.
 fn check_foreign(caller: &Caller, region: &str, layers: &[String]) -> Result<(), ApiError> {
+    // Harmless: `layer::resolve` rejects an invalid ARN afterwards.
     let mut layers = layers.iter().filter_map(|arn| arn.parse::<LayerArn>().ok());
     let foreign = layers.find(|arn| arn.region != region && arn.account != caller.account);
     foreign.map_or(Ok(()), |arn| {

@@ -182,6 +182,7 @@ pub(super) async fn update(
     let id = input.uuid;
     if members.function.is_some() || members.depends_on_source() {
         let before = find::<Mapping>(cx, &id).await?.ok_or_else(not_found)?.value;
+        // Harmless: the kind of a stored mapping was checked when it was created.
         members
             .check_destinations(before.kind().ok())
             .map_err(api_error)?;
@@ -421,6 +422,7 @@ fn has_pollers(config: &ProvisionedPollerConfig) -> bool {
 /// Returns a mapping as AWS returns it.
 fn document(cx: &Context, mapping: &Mapping) -> EventSourceMappingConfiguration {
     let (region, account) = (&cx.region, cx.account());
+    // Harmless: the kind of a stored mapping was checked when it was created.
     let kind = mapping.kind().ok();
     let now = UnixMs(cx.platform.unix_ms());
     // If this gateway cannot read the source, say so in the mapping's state transition reason,

@@ -65,5 +65,5 @@ pub(crate) fn owned(function: &FunctionRef) -> (AccountId, FunctionName) {
 /// Converts an integer from a request to `u32`. Validation against the API model has already
 /// rejected negative values.
 pub(crate) fn unsigned(value: i32) -> u32 {
-    u32::try_from(value).unwrap_or_default()
+    u32::try_from(value).unwrap_or(0)
 }

@@ -63,7 +63,8 @@ pub(super) async fn add(
             return Err(error);
         }
     };
-    let statement_json = serde_json::to_string(&statement).ok();
+    let statement_json =
+        Some(serde_json::to_string(&statement).expect("all keys of this JSON are strings"));
     let added = FunctionSettingsChange::Permit {
         qualifier: function.qualifier.clone(),
         statement: Box::new(statement),

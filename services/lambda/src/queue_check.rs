@@ -58,6 +58,7 @@ async fn reader(
         return Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, NO_FUNCTION));
     }
     roles::check_owner(cx, function, source_arn)?;
+    // Harmless: the check is only advice. The reader authorizes each of its requests.
     Ok(found.ok())
 }
 

@@ -227,6 +227,7 @@ fn url_of_function(cx: &Context, id: &str) -> String {
 }
 
 /// Returns a time in the form `2020-01-01T00:00:00.000000Z`.
+// Harmless: only a time after the year 9999 has no such form.
 fn format_timestamp(at: UnixMs) -> String {
     let format =
         format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:6]Z");

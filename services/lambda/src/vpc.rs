@@ -37,6 +37,7 @@ pub(crate) async fn resolve(
     if !fault.is_empty() {
         return Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, fault));
     }
+    // Harmless: the member was serialized from a `VpcConfig`, so it is an object.
     if let Some(text) = retained.get_mut(VpcConfig::MEMBER)
         && let Ok(Value::Object(mut member)) = hearth_core::json::from_str(text)
     {

@@ -161,6 +161,7 @@ async fn as_role(cx: &Context, head: &ExecutionRecord) -> Result<Context, ApiErr
     let record = record.map_err(crate::errors::api_error)?;
     let entry = record.find(function.qualifier.as_ref(), 0);
     let source = function.arn(region);
+    // Harmless: a role that cannot be assumed becomes one of the errors below.
     let role = entry.and_then(|entry| cx.assume_role(&entry.role, LAMBDA_SERVICE, &source).ok());
     role.ok_or_else(|| {
         if cx.platform.mirror().is_complete() {

@@ -135,6 +135,7 @@ fn in_milliseconds(value: &mut Value) {
     }
 }
 
+// Harmless: the caller fails the execution if there is no event.
 fn event(cx: &Context, draft: &ExecutionDraft, changed: Vec<String>) -> Option<Bytes> {
     let arn = arn(cx, &draft.head.info);
     let (operations, next) = page(&arn, &draft.state, 0, usize::MAX, EVENT_MAX);
@@ -200,7 +201,7 @@ async fn run_once(
             let kind = rejected.code().name.to_owned();
             return DurableInvocationResult::Failed(error(&kind, rejected.message()));
         }
-        Err(_) => return DurableInvocationResult::Busy,
+        Err(rejected) => return busy(rejected.message()),
     };
     call.origin.trigger = hearth_records::Trigger::of_kind("durable");
     match lambda.functions.invoker.invoke_once(call).await {
@@ -211,8 +212,13 @@ async fn run_once(
         Err(lost @ (InvokeError::Lost | InvokeError::MemoryPressure | InvokeError::NoResponse)) => {
             DurableInvocationResult::Broken(error("", &lost.to_string()))
         }
-        Err(_) => DurableInvocationResult::Busy,
+        Err(cause) => busy(&cause.to_string()),
     }
+}
+
+fn busy(cause: &str) -> DurableInvocationResult {
+    crate::events::log_retry("a durable function cannot be invoked now", &cause);
+    DurableInvocationResult::Busy
 }
 
 /// Whether an invocation that was rejected with this HTTP status would be rejected again. The
@@ -222,8 +228,9 @@ fn is_final(status: u16) -> bool {
 }
 
 /// Reads the error of a function that crashed.
+// Harmless: a runtime may report a crash in any format, and it stays a failure.
 pub(super) fn parse_function_error(payload: &[u8]) -> ErrorObject {
-    let document: Value = hearth_core::json::from_slice(payload).unwrap_or_default();
+    let document: Value = hearth_core::json::from_slice(payload).unwrap_or(Value::Null);
     let text = |name: &str| {
         document
             .get(name)
@@ -273,6 +280,7 @@ pub(super) fn outcome(head: &ExecutionRecord, state: &State) -> InvokeOutcome {
         },
         log_tail: Bytes::new(),
         trace_id: None,
+        // Harmless: the stored text was written from a `Version`.
         executed_version: head
             .info
             .version

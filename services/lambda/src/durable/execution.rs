@@ -197,6 +197,7 @@ impl DurableInvocationResult {
     /// Parses a function's response.
     pub(super) fn read(payload: &[u8]) -> Self {
         let invalid = |text: &str| Self::Failed(error(INVALID, text));
+        // Harmless: the execution fails, and says that the output is invalid.
         let Ok(Value::Object(response)) = hearth_core::json::from_slice(payload) else {
             return invalid("Invalid invocation output.");
         };
@@ -213,10 +214,11 @@ impl DurableInvocationResult {
             Some("FAILED") if result.is_some() => {
                 invalid("Cannot provide a Result for FAILED status.")
             }
-            Some("FAILED") => {
-                let failure = failure.cloned().unwrap_or_default();
-                Self::Failed(serde_json::from_value(failure).unwrap_or_default())
-            }
+            Some("FAILED") => match failure.cloned().map(serde_json::from_value) {
+                None => Self::Failed(ErrorObject::default()),
+                Some(Ok(failure)) => Self::Failed(failure),
+                Some(Err(cause)) => invalid(&format!("Invalid Error in the output: {cause}")),
+            },
             Some("PENDING") => Self::Pending,
             Some(other) => invalid(&format!("Unexpected invocation status: {other}")),
             None => invalid("Response status is required"),
@@ -487,5 +489,19 @@ impl ExecutionDraft {
             ..self.final_entry(Status::Failed, now)
         };
         self.end(entry, job);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_malformed_error_in_the_output_is_reported() {
+        let read = DurableInvocationResult::read(br#"{"Status": "FAILED", "Error": 1}"#);
+        let DurableInvocationResult::Failed(failure) = read else {
+            panic!("the execution must fail");
+        };
+        assert!(failure.error_message.unwrap().contains("Invalid Error"));
     }
 }

@@ -210,9 +210,11 @@ impl DurableExecutions for Executions {
             let head = match head(&cx, &named.key).await {
                 Ok(Some(head)) => head.value,
                 Ok(None) => return Err(InvokeError::Deleted),
-                // The controllers did not respond, so poll again.
+                // Harmless: the next poll reads it again, and the client gets an error at the
+                // deadline.
                 Err(_) => continue,
             };
+            // Harmless: the next poll reads the state again.
             if head.ended.is_some()
                 && let Ok(state) = state(&cx, &head).await
             {

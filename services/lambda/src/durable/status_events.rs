@@ -22,12 +22,20 @@ pub(super) async fn send_status(cx: &Context, head: &ExecutionRecord) {
         ..BusEvent::default()
     };
     let service = cx.as_service_principal("lambda.amazonaws.com", &arn);
-    if let Err(error) = service.put_event(event).await {
-        tracing::debug!(?error, arn, "an execution's status is not on the event bus");
+    if let Err(error) = service.put_event(event).await
+        && let Some(suppressed) = hearth_node::telemetry::admit_log_line("durable status")
+    {
+        tracing::warn!(
+            ?error,
+            arn,
+            suppressed,
+            "an execution's status event was not sent"
+        );
     }
 }
 
 fn detail(cx: &Context, head: &ExecutionRecord, arn: &str) -> Map<String, Value> {
+    // Harmless: only a time after the year 9999 has no such form.
     let time = |at: u64| timestamp(at).0.format(&Rfc3339).ok();
     let members = [
         ("durableExecutionArn", Some(arn.to_owned())),

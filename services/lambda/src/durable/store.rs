@@ -196,6 +196,7 @@ pub(super) async fn change<T>(
         draft.advance_to(now);
         let decided = match decide(&mut draft, now) {
             Ok(decided) => decided,
+            // Harmless: the cached execution may be stale, so a fresh read decides.
             Err(_) if is_remembered => continue,
             Err(error) => return Err(error),
         };
@@ -258,6 +259,7 @@ async fn write(
         None => plan.create(head).map_err(from_kit_error)?,
     }
     let transacted = cx.platform.transact(plan.into_transaction()).await;
+    // Harmless: the inner error is a write conflict, after which the caller retries.
     Ok(transacted.map_err(api_error)?.ok())
 }
 

@@ -115,6 +115,7 @@ fn entry(
     })
 }
 
+// Harmless: validation against the API model has rejected negative values.
 fn seconds(sent: Option<i32>) -> u32 {
     sent.and_then(|sent| u32::try_from(sent).ok()).unwrap_or(0)
 }

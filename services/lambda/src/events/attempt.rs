@@ -36,6 +36,7 @@ pub(super) async fn attempt(
             let members = found.record.event_invoke(entry.details.qualifier.as_ref());
             RetryRules::from_config(members, events.options.retry_base_delay.as_millis())
         }
+        // Harmless: `find` logged the cause, which becomes the attempt's outcome below.
         Err(_) => RetryRules::UNKNOWN,
     };
     let (end, outcome) =
@@ -43,6 +44,7 @@ pub(super) async fn attempt(
             Some(decision) => {
                 // This event does not run, so another event may have its run slot.
                 run_slot.end(None);
+                // Harmless: destinations are notified only if the function's rules were found.
                 return settle(events, event, found.ok(), decision, None).await;
             }
             None => match &found {
@@ -59,6 +61,7 @@ pub(super) async fn attempt(
     let now = time.at(events.functions.now());
     let decision = after_attempt(end, &entry.progress, &rules, now, jitter);
     if outcome.is_some() {
+        // Harmless: this is the only place that sets the value.
         let _ = decided.set(decision);
     }
     debug!(
@@ -67,6 +70,7 @@ pub(super) async fn attempt(
         ?decision,
         "an event attempt completed"
     );
+    // Harmless: a failed lookup is already the attempt's outcome.
     let mut change = settle(events, event, found.ok(), decision, outcome).await;
     if let MessageStep::Return { reason, .. } = &mut change.step {
         *reason = Some(end.as_str().to_owned());

@@ -41,7 +41,7 @@ impl TestLog {
     }
 
     async fn lease(&self, want: LeaseQuery) -> Result<Vec<LeasedEvent>> {
-        self.group.lease(want).await
+        Ok(self.group.lease(want).await?.events)
     }
 
     async fn settle(&self, settlements: &[MessageChange]) -> Result<()> {

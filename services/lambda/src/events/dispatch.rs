@@ -21,7 +21,7 @@ use super::log::{self, EventGroup, LeaseQuery, LeasedEvent};
 use super::log_time::LogTime;
 use super::run_slots::{RunSlot, RunSlots};
 use super::settle::{self, ActiveLeases};
-use super::{EventRunner, LEASE};
+use super::{EventRunner, LEASE, log_retry};
 use crate::events::adaptive_limit::FreeCapacity;
 use crate::events::retry::{CompletionCondition, EventDecision};
 
@@ -109,6 +109,7 @@ impl DispatchCapacity {
 
     /// Returns at most `max` permits. Waits for the first one, and takes more if they are
     /// available.
+    // Harmless: the semaphores are never closed, so an error means that no permit is free.
     async fn acquire_permits(&self, max: usize) -> Vec<AttemptPermit> {
         // Measure the free capacity before acquiring permits, so that only permits in use by events
         // count as taken.
@@ -175,7 +176,7 @@ pub(crate) async fn run(events: Arc<EventRunner>, stop: CancellationToken) {
             () = stop.cancelled() => return,
             groups = log::groups(&events.log) => match groups {
                 Ok(groups) => break groups,
-                Err(error) => debug!(%error, "the groups of the message log are not known yet"),
+                Err(error) => log_retry("the groups of the message log are not known yet", &error),
             },
         }
         tokio::time::sleep(PAUSE).await;
@@ -293,7 +294,7 @@ impl Dispatcher {
                     release_settlement(lease, time.at(events.functions.now().plus(after_ms)))
                 }
             };
-            // Sending cannot fail, because the receiver outlives all senders.
+            // Harmless: the receiver outlives all senders.
             let _ = settlements.send(settlement).await;
             attempting.mark_settling();
         }
@@ -331,14 +332,21 @@ impl Dispatcher {
         };
         match self.log.lease(want).await {
             Ok(leased) => {
-                let taken = leased.into_iter().zip(places).map(|(event, mut place)| {
-                    place.shrink_to(event.payload.len());
-                    (event, place)
-                });
+                for target in &leased.dropped {
+                    events.count_unreadable(target);
+                }
+                let taken = leased
+                    .events
+                    .into_iter()
+                    .zip(places)
+                    .map(|(event, mut place)| {
+                        place.shrink_to(event.payload.len());
+                        (event, place)
+                    });
                 taken.collect()
             }
             Err(error) => {
-                debug!(%error, "no events could be leased");
+                log_retry("no events could be leased", &error);
                 tokio::time::sleep(PAUSE).await;
                 Vec::new()
             }

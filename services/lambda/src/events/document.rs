@@ -139,6 +139,7 @@ fn embedded(payload: &[u8]) -> Result<Box<RawValue>> {
     if payload.is_empty() {
         return to_raw_value(&()).map_err(|error| unwritable(&error));
     }
+    // Harmless: any other payload is embedded as a string.
     if let Ok(json) = serde_json::from_slice::<&RawValue>(payload) {
         return Ok(json.to_owned());
     }
@@ -205,8 +206,7 @@ impl DeadLetter {
         }
         let message = match hearth_core::json::from_slice::<Failure>(response) {
             Ok(failure) => failure.error_message,
-            // Use the raw response as the message if it cannot be parsed, because a runtime may
-            // report a failure in any format.
+            // Harmless: a runtime may report a failure in any format, so all of it is used.
             Err(_) => String::from_utf8_lossy(response).into_owned(),
         };
         Self::new(request_id, STATUS_OK, &message)

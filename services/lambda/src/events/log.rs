@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::events::{Event, EventDetails, FUNCTIONS, FunctionKey};
-use hearth_core::messages::{LeaseId, MessageChange, MessageOutcome, MessageStep};
+use hearth_core::messages::{LeaseId, MessageChange, MessageOutcome, MessageStep, Target};
 use hearth_core::store::JsonBody;
 use hearth_kit::messages::{self, LeaseRequest, LeaseSource, Messages as _, OutgoingMessage};
 use hearth_routing::{MessageLog, lineage};
@@ -35,6 +35,14 @@ pub(crate) struct LeasedEvent {
     pub(crate) lease: LeaseId,
     pub(crate) entry: Event,
     pub(crate) payload: Bytes,
+}
+
+/// The response to a [`LeaseQuery`].
+#[derive(Debug, Default)]
+pub(crate) struct LeasedEvents {
+    pub(crate) events: Vec<LeasedEvent>,
+    /// The target of each event that was dropped because it cannot be read.
+    pub(crate) dropped: Vec<Target>,
 }
 
 /// A dispatcher's request for events.
@@ -62,7 +70,7 @@ pub(crate) trait EventLog: Debug + Send + Sync {
 pub(crate) trait EventGroup: Debug + Send + Sync {
     /// Leases due events and counts the attempt of each. No other dispatcher gets these events for
     /// `want.lease`. Waits up to `want.wait` for the first event.
-    async fn lease(&self, want: LeaseQuery) -> Result<Vec<LeasedEvent>>;
+    async fn lease(&self, want: LeaseQuery) -> Result<LeasedEvents>;
 
     /// Extends or ends leases. Returns for each lease whether this gateway still had it.
     async fn change(&self, changes: &[MessageChange]) -> Result<Vec<bool>>;
@@ -103,7 +111,7 @@ impl EventLog for MessageLog {
 
 #[async_trait]
 impl EventGroup for LogGroup {
-    async fn lease(&self, want: LeaseQuery) -> Result<Vec<LeasedEvent>> {
+    async fn lease(&self, want: LeaseQuery) -> Result<LeasedEvents> {
         let requested = LeaseRequest {
             from: LeaseSource::Group {
                 number: self.number,
@@ -114,9 +122,10 @@ impl EventGroup for LogGroup {
             lease: want.lease,
             wait: want.wait,
         };
-        let (mut events, mut unreadable) = (Vec::new(), Vec::new());
+        let (mut events, mut dropped, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
         for leased in self.log.lease(requested).await? {
             let (lease, payload) = (leased.message.lease_id(), leased.payload);
+            let target = leased.message.target.clone();
             match Event::try_from(leased.message) {
                 Ok(entry) => events.push(LeasedEvent {
                     lease,
@@ -132,6 +141,7 @@ impl EventGroup for LogGroup {
                         counts: true,
                     };
                     unreadable.push(MessageChange { lease, step });
+                    dropped.push(target);
                 }
             }
         }
@@ -141,10 +151,12 @@ impl EventGroup for LogGroup {
                 "events are dropped, because they cannot be read"
             );
             if let Err(error) = self.log.change(self.number, &unreadable).await {
+                // They are leased again later, and counted then.
+                dropped.clear();
                 warn!(%error, "unreadable events could not be settled");
             }
         }
-        Ok(events)
+        Ok(LeasedEvents { events, dropped })
     }
 
     async fn change(&self, changes: &[MessageChange]) -> Result<Vec<bool>> {

@@ -38,8 +38,9 @@ use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::events::{Event, EventDetails, FunctionKey};
 use hearth_core::iam::LAMBDA_SERVICE;
 use hearth_core::ids::{AccountId, NodeId, UnixMs};
-use hearth_core::messages::{AttemptProgress, LeaseId, MessagePhase};
+use hearth_core::messages::{AttemptProgress, LeaseId, MessagePhase, Target};
 use hearth_core::name::FunctionRef;
+use hearth_kit::deliveries::DeliveryOutcome;
 use hearth_kit::{CallError, Context, Directory, Mirror};
 use hearth_node::shutdown::Shutdown;
 use hearth_routing::{
@@ -186,6 +187,25 @@ impl EventRunner {
         Ok(())
     }
 
+    /// Counts an event that was dropped because it cannot be read.
+    fn count_unreadable(&self, target: &Target) {
+        let (account, name) = (&target.account, target.key.name.as_str());
+        // Harmless: a gateway has no context only while it starts or stops. The drop is logged.
+        if let Ok(cx) = self.context(account, "") {
+            let outcome = DeliveryOutcome::dropped("The event cannot be read.");
+            cx.reporter("lambda", name).outcome(&outcome);
+        }
+        // Harmless: a target without a valid function name has no CloudWatch metrics.
+        if let Ok(name) = name.parse() {
+            let function = FunctionRef {
+                account: account.clone(),
+                name,
+                qualifier: None,
+            };
+            self.count("AsyncEventsDropped", &function);
+        }
+    }
+
     /// Adds one to a CloudWatch metric of a function.
     fn count(&self, metric: &str, function: &FunctionRef) {
         let functions = &self.functions;
@@ -298,6 +318,14 @@ impl EventRunner {
 
     pub(crate) fn node_id(&self) -> NodeId {
         self.functions.invoker.node_id()
+    }
+}
+
+/// Logs the cause of a failure that is retried, at a limited rate. It is not a warning, because
+/// every election causes some.
+pub(crate) fn log_retry(what: &'static str, cause: &impl std::fmt::Display) {
+    if let Some(suppressed) = hearth_node::telemetry::admit_log_line(what) {
+        tracing::info!(%cause, suppressed, "{what}");
     }
 }
 

@@ -19,7 +19,7 @@ use hearth_routing::lineage::{LineageId, RecursiveLoop};
 use hearth_routing::{
     FunctionRecord, InvokeOutcome, VersionEntry, lineage, not_found, payload_or_empty_object,
 };
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 use super::log::{EventLog, LeasedEvent, NewEvent};
 use super::settle::TRIES_AWAY;
@@ -346,7 +346,7 @@ async fn append(log: &dyn EventLog, event: NewEvent) -> Result<(), Error> {
     for _ in 1..TRIES_AWAY {
         match log.append(event.clone()).await {
             Err(error) if error.code == ErrorCode::Unavailable => {
-                debug!(%error, "the record of an event is not in the log yet");
+                super::log_retry("the record of an event is not in the log yet", &error);
             }
             appended => return appended,
         }

@@ -45,7 +45,10 @@ pub(crate) async fn find(
     let record = events.functions.lookups.find_for_event(function).await;
     let record = record.map_err(|error| match error.code {
         ErrorCode::NotFound => AttemptOutcome::FunctionDeleted,
-        _ => AttemptOutcome::SystemError,
+        _ => {
+            super::log_retry("a function cannot be looked up", &error);
+            AttemptOutcome::SystemError
+        }
     })?;
     let version = record.find(
         function.qualifier.as_ref(),

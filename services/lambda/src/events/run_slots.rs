@@ -87,9 +87,8 @@ impl RunSlot {
                 }
                 Arc::clone(state.waiting.entry(self.function.clone()).or_default())
             };
-            // No wake-up is lost, because `notify` remembers a run slot that became free after the
-            // check above. The timeout is needed because the limit also rises over time, without a
-            // notification.
+            // Harmless: the limit also rises without a notification, so a timeout is normal. No
+            // wake-up is lost, because `notify` remembers a slot that became free since the check.
             let _ = tokio::time::timeout(PROBE, notify.notified()).await;
         }
     }

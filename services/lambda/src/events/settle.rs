@@ -13,7 +13,7 @@ use hearth_node::clock::SharedClock;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
+use tracing::warn;
 
 use super::LEASE;
 use super::log::EventGroup;
@@ -172,7 +172,7 @@ pub(super) async fn run(
                 warn!(%error, events = batch.len(), "events could not be settled and will be run again");
                 break;
             }
-            debug!(%error, events = batch.len(), "events are not settled yet");
+            super::log_retry("events are not settled yet", &error);
         }
         for one in batch.drain(..) {
             running.end(&one.lease);
@@ -223,7 +223,7 @@ pub(super) mod tests {
     use hearth_core::messages::MessagePhase;
 
     use super::*;
-    use crate::events::log::{EventLog, LeaseQuery, LeasedEvent, NewEvent};
+    use crate::events::log::{EventLog, LeaseQuery, LeasedEvents, NewEvent};
     use crate::events::retry::EventDecision;
 
     /// A fake message log that reports being unavailable for a given number of requests.
@@ -258,8 +258,8 @@ pub(super) mod tests {
 
     #[async_trait]
     impl EventGroup for UnavailableLog {
-        async fn lease(&self, _want: LeaseQuery) -> Result<Vec<LeasedEvent>> {
-            self.result().map(|()| Vec::new())
+        async fn lease(&self, _want: LeaseQuery) -> Result<LeasedEvents> {
+            self.result().map(|()| LeasedEvents::default())
         }
 
         async fn change(&self, changes: &[MessageChange]) -> Result<Vec<bool>> {

@@ -119,6 +119,7 @@ struct FailureReport<'a> {
 
 /// Returns the ids in the `batchItemFailures` of a response, whose other members may have any size.
 /// `None` means that the report is invalid, so the whole batch failed.
+// Harmless: an invalid report fails the whole batch, as on AWS.
 pub fn reported_failures(response: &[u8]) -> Option<BTreeSet<String>> {
     if !response.trim_ascii_start().starts_with(b"{") {
         return None;
@@ -148,6 +149,7 @@ pub enum Payload {
 
 impl Payload {
     /// Parses a payload within the limits for untrusted input.
+    // Harmless: the variant tells the caller why the payload was not parsed.
     pub fn parse(bytes: &[u8]) -> Self {
         match hearth_core::json::from_slice(bytes) {
             Ok(value) => Self::Json(value),

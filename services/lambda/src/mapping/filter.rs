@@ -18,6 +18,7 @@ impl Filters {
     pub fn from_fields(members: &ModelFields) -> Self {
         let criteria: Value = members.get("FilterCriteria").unwrap_or_default();
         let filters = criteria["Filters"].as_array().into_iter().flatten();
+        // Harmless: an unreadable pattern matches every event, so none is lost.
         let read = |filter: &Value| Pattern::read(filter["Pattern"].as_str()?).ok();
         Self(filters.map(read).collect())
     }
@@ -66,6 +67,7 @@ impl Filters {
                 self.accept(&event, None)
             }
             (Ok(event), Payload::Text) => self.accept(&event, Some(name)),
+            // Harmless: the filters cannot be evaluated, so the event is delivered.
             (Err(_), _) | (_, Payload::TooComplex) => true,
         }
     }

@@ -100,6 +100,7 @@ impl MappingRequestFields {
     /// # Errors
     /// [`ErrorCode::InvalidParameterValue`], with AWS's message.
     pub fn check_common(&self) -> Result<()> {
+        // Harmless: an update names no source, and an unknown ARN is rejected below.
         let kind = SourceKind::from_source(self.source_arn.as_deref(), &self.members).ok();
         if let Some(arn) = &self.source_arn
             && !self.members.has("SelfManagedEventSource")

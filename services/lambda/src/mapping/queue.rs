@@ -169,7 +169,7 @@ fn event_record(message: &QueueMessage, queue_arn: &str) -> String {
         event_source_arn: queue_arn,
         aws_region: Arn::parts(queue_arn).region,
     };
-    serde_json::to_string(&record).unwrap_or_default()
+    serde_json::to_string(&record).expect("all keys of this JSON are strings")
 }
 
 /// Whether the message matches the filters. Filters can look into a body that is a JSON object.
@@ -179,14 +179,14 @@ fn matches_filters(message: &QueueMessage, filters: &Filters, record: &str) -> b
         return true;
     }
     let body = Payload::parse(message.body.as_bytes());
-    match (serde_json::from_str::<Value>(record), body) {
+    match (hearth_core::json::from_str::<Value>(record), body) {
         (Ok(mut record), Payload::Json(body @ Value::Object(_))) => {
             record["body"] = body;
             filters.accept(&record, None)
         }
         (Ok(record), Payload::Json(_)) => filters.accept(&record, None),
         (Ok(record), Payload::Text) => filters.accept(&record, Some("body")),
-        // The filters cannot be evaluated, so the message must not be deleted.
+        // Harmless: the filters cannot be evaluated, so the message is delivered.
         (Err(_), _) | (_, Payload::TooComplex) => true,
     }
 }

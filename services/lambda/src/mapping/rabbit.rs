@@ -183,6 +183,7 @@ impl FailureBackoff {
 }
 
 /// Returns a time formatted as in AWS's events. Returns `null` for a time that is out of range.
+// Harmless: the publisher chooses this property, and the message is delivered anyway.
 pub fn time(unix_s: u64) -> Value {
     let seconds = i64::try_from(unix_s).unwrap_or(i64::MAX);
     let at = OffsetDateTime::from_unix_timestamp(seconds).ok();

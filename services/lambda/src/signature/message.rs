@@ -41,6 +41,7 @@ pub(super) struct CmsMessage {
 
 impl CmsMessage {
     /// Reads a signature. Returns `None` if it cannot be read.
+    // Harmless: a signature that cannot be read is not trusted.
     pub(super) fn read(signature: &[u8]) -> Option<Self> {
         let message = ContentInfo::from_der(signature).ok()?;
         if message.content_type != SIGNED_DATA {
@@ -88,6 +89,7 @@ fn is_meant(id: &SignerIdentifier, certificate: &Certificate) -> bool {
     }
 }
 
+// Harmless: a signature that cannot be checked is not trusted.
 fn is_signed(info: &SignerInfo, certificate: &CertificateDer<'_>, text: &[u8]) -> Option<bool> {
     // "When the signedAttrs field is present, the result is the message digest of the complete DER
     // encoding of the SignedAttrs value."

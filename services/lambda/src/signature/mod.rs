@@ -59,6 +59,7 @@ pub(crate) fn examine(
     if profiles.is_empty() {
         return None;
     }
+    // Harmless: an entry with an unreadable name is no signature, and matches no manifest.
     let names = archive.file_names().filter_map(Result::ok);
     let names = names.filter(|name| is_signature(name));
     let names: Vec<String> = names.map(Cow::into_owned).collect();
@@ -149,6 +150,7 @@ fn has_only_signed_files(archive: &mut Archive<'_>, signers: &[KnownSignature]) 
 /// Checks a file against its entry in the manifest, and removes that entry. Returns `Some(false)`
 /// for a file that belongs to another signature and has no entry, and `None` for any other
 /// mismatch. `signing` lists the files that signing added.
+// Harmless: an unreadable file is a mismatch.
 fn matches_manifest(
     archive: &mut Archive<'_>,
     index: usize,
@@ -168,6 +170,7 @@ fn matches_manifest(
     }
 }
 
+// Harmless: an unreadable file is a mismatch.
 fn digest(file: &mut impl Read, expected: &ExpectedDigest) -> Option<bool> {
     let mut context = Context::new(expected.algorithm);
     let mut part = vec![0; 64 * 1024];
@@ -179,6 +182,7 @@ fn digest(file: &mut impl Read, expected: &ExpectedDigest) -> Option<bool> {
     }
 }
 
+// Harmless: a signature with an unreadable file is not trusted.
 fn read(archive: &mut Archive<'_>, name: &str, max: u64) -> Option<Vec<u8>> {
     let file = archive.by_name(name).ok()?;
     let mut bytes = Vec::new();

@@ -84,6 +84,7 @@ impl Profiles {
 
 impl Profile {
     fn evaluate(&self, signer: &Signer, at: UnixTime) -> Signature {
+        // Harmless: an unreadable certificate is not trusted.
         let Some((from, until)) = Certificate::from_der(&signer.certificate).ok().map(times) else {
             return Signature::Unknown;
         };
@@ -106,6 +107,7 @@ impl Profile {
     /// must be valid at the given time.
     fn is_issuer_of(&self, signer: &Signer, at: UnixTime) -> bool {
         let signing = self.certificates.iter().filter(|one| is_ca(one, at));
+        // Harmless: an unreadable authority certifies nothing.
         let anchors: Vec<_> = signing
             .filter_map(|one| anchor_from_trusted_cert(one).ok())
             .collect();
@@ -128,6 +130,7 @@ impl Profile {
 /// Whether a certificate may sign other certificates and is valid at the given time. This is
 /// checked separately because chain verification does not check it for a trust anchor.
 fn is_ca(certificate: &CertificateDer<'_>, at: UnixTime) -> bool {
+    // Harmless: an unreadable certificate is not trusted.
     let Ok(certificate) = Certificate::from_der(certificate) else {
         return false;
     };

@@ -45,8 +45,7 @@ impl AsyncCounter {
     /// Waits until the count is below `max`.
     pub(super) async fn wait_below(&self, max: usize) {
         let mut counts = self.0.subscribe();
-        // The error can be ignored: waiting fails only if the sender is dropped, and `self` owns
-        // the sender.
+        // Harmless: waiting fails only if the sender is dropped, and `self` owns it.
         let _ = counts.wait_for(|count| *count < max).await;
     }
 }

@@ -41,7 +41,6 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
-use tracing::debug;
 
 pub use self::brokers::{BrokerOptions, Brokers, UnreadableSourceError};
 use self::count::AsyncCounter;
@@ -49,7 +48,7 @@ use self::memory::BatchMemoryBudget;
 use self::positions::PositionStore;
 use self::receiver::EventReceiver;
 pub use self::support::{PipeBatch, PipeBatchOutcome, SourceSupport};
-use crate::events::EventRunner;
+use crate::events::{EventRunner, log_retry};
 use crate::mapping::stream::ShardProgress;
 use crate::mapping::{Mapping, Pipe, SourceKind};
 
@@ -185,7 +184,7 @@ pub(crate) async fn run(events: Arc<EventRunner>, stop: CancellationToken) {
             Ok(reply) => readers.gateways = reply.gateways.into_iter().map(NodeId).collect(),
             // If the controllers do not respond, the readers continue with the last known
             // assignment.
-            Err(status) => debug!(%status, "the readers of event sources are not known yet"),
+            Err(status) => log_retry("the readers of event sources are not known yet", &status),
         }
         let event_source = if leaves {
             Vec::new()
@@ -199,6 +198,7 @@ pub(crate) async fn run(events: Arc<EventRunner>, stop: CancellationToken) {
     // Tell the leader that this gateway is leaving, so that other gateways take over its mappings
     // immediately.
     let ending = async { tokio::join!(request_assignment(&events, true), last) };
+    // Harmless: readers that are too slow are stopped below, and their batches are read again.
     let _ = tokio::time::timeout(LAST, ending).await;
     readers.tasks.shutdown().await;
 }
@@ -303,8 +303,6 @@ impl Readers {
                 let reader = stream::Stream::new(events, account, event_source, broker, memory);
                 self.tasks.spawn(reader.run(count, stop.clone()));
             }
-            // Store the reason why the source cannot be read only for a pipe. For a mapping, the
-            // API determines the reason itself when it describes the mapping.
             (_, Err(reason)) if event_source.pipe.is_some() => {
                 let receiver = EventReceiver::new(account, event_source);
                 let id = event_source.mapping.id.clone();
@@ -318,6 +316,7 @@ impl Readers {
                     positions.store_result(&mut None, problem).await;
                 });
             }
+            // Harmless: for a mapping, the API determines the reason itself when it describes it.
             (_, Err(_)) => {}
         }
         Reader {

@@ -41,6 +41,7 @@ impl PositionStore<'_> {
     /// Stores the result of the last connection attempt or batch, unless it equals `output`, the
     /// result that was stored last. A failure to store it is ignored, because a newer result will
     /// follow.
+    // Harmless: the status is only displayed, and the next result is stored again.
     pub(super) async fn store_result(
         &self,
         output: &mut Option<ShardProgress>,

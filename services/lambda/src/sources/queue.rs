@@ -526,6 +526,7 @@ async fn next_slot_of(run_slot: &mut RunSlot, pause: Duration) {
 }
 
 /// Returns the cause of a batch's invocation. Only a first delivery has a known waiting time.
+// Harmless: these attributes only annotate the invocation's record.
 fn origin(receiver: &EventReceiver, messages: &[QueueMessage]) -> InvocationOrigin {
     let values = |name| {
         messages

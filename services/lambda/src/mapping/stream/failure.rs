@@ -172,7 +172,7 @@ impl DiscardedBatch<'_> {
             kafka,
             payload: event,
         };
-        serde_json::to_string(&document).unwrap_or_default()
+        serde_json::to_string(&document).expect("all keys of this JSON are strings")
     }
 }
 

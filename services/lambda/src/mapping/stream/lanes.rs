@@ -239,7 +239,7 @@ impl ShardLanes {
             if !is_dropped {
                 self.bytes += record.json.len();
                 let lanes = self.lanes.len() as u64;
-                let lane = usize::try_from(record.key % lanes).unwrap_or_default();
+                let lane = usize::try_from(record.key % lanes).unwrap_or(0);
                 self.lanes[lane].queue.push_back(LaneEntry {
                     number,
                     since: now.monotonic,

@@ -48,6 +48,7 @@ impl BatchOutcome {
     pub fn from_response(response: &[u8], batch: &Batch, rules: &StreamRules) -> Self {
         // The state stays raw, so its number of values needs no limit.
         let reply: Result<WindowResponse<'_>, _> = serde_json::from_slice(response);
+        // Harmless: if the window needs a state, a response without one fails below.
         let state = reply.ok().map(|reply| reply.state.get().to_owned());
         // "If the response doesn't contain a state property, Lambda considers this a failed
         // invocation."

@@ -76,7 +76,8 @@ impl TryFrom<RawObject> for DynamoDbRecord {
     fn try_from(mut members: RawObject) -> Result<Self, Self::Error> {
         let change = serde_json::from_str(members.get("dynamodb").unwrap_or("null"))?;
         // Lambda's events have `principalId` and `type` for the API's `PrincipalId` and `Type`.
-        let identity: Value = serde_json::from_str(members.get("userIdentity").unwrap_or("null"))?;
+        let identity: Value =
+            hearth_core::json::from_str(members.get("userIdentity").unwrap_or("null"))?;
         if let Value::Object(identity) = identity {
             let renamed = identity.into_iter();
             let renamed: Map<String, Value> = renamed
@@ -121,7 +122,7 @@ fn hash(key: &str) -> u64 {
 
 /// Returns the time for a number of seconds since 1970, to the nearest millisecond.
 pub(super) fn time(seconds: f64) -> UnixMs {
-    let since = Duration::try_from_secs_f64(seconds + 0.000_5).unwrap_or_default();
+    let since = Duration::try_from_secs_f64(seconds + 0.000_5).unwrap_or(Duration::ZERO);
     UnixMs(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
@@ -131,7 +132,7 @@ fn region(arn: &str) -> &str {
 
 /// Returns a value as JSON.
 pub(super) fn text(value: &impl Serialize) -> String {
-    serde_json::to_string(value).unwrap_or_default()
+    serde_json::to_string(value).expect("all keys of this JSON are strings")
 }
 
 impl KinesisRecord {
@@ -146,7 +147,7 @@ impl KinesisRecord {
             data: &self.data,
             approximate_arrival_timestamp: self.approximate_arrival_timestamp,
         };
-        // Data that cannot be decoded passes, so that it is not lost.
+        // Harmless: data that cannot be decoded passes, so it is not lost.
         let passes = filters.is_empty()
             || match STANDARD.decode(&self.data) {
                 Ok(data) => filters.accept_payload(&part, "data", &data),
@@ -177,9 +178,9 @@ impl DynamoDbRecord {
         self.members
             .insert("eventSourceARN", &Value::from(origin.source_arn));
         let json = self.members.to_string();
-        // DynamoDB's item size limits the parsed record. One that cannot be parsed passes.
+        // Harmless: a record that cannot be parsed passes, so it is not lost.
         let passes = filters.is_empty()
-            || match serde_json::from_str::<Value>(&json) {
+            || match hearth_core::json::from_accepted::<Value>(json.as_bytes()) {
                 Ok(entry) => filters.accept(&entry, None),
                 Err(_) => true,
             };

@@ -134,7 +134,7 @@ impl KafkaTopic {
         let passes = filters.accept_payload(&entry, "value", value);
         Record {
             sequence: record.offset.to_string(),
-            at: UnixMs(u64::try_from(record.unix_ms).unwrap_or_default()),
+            at: UnixMs(u64::try_from(record.unix_ms).unwrap_or(0)),
             // All records get the same key hash, because a Kafka partition is processed one batch
             // at a time.
             key: 0,
@@ -149,7 +149,7 @@ mod tests {
 
     use super::*;
     use crate::mapping::MappingRequestFields;
-    use crate::mapping::queue::failed;
+    use crate::mapping::delivery::reported_failures;
     use crate::mapping::stream::StreamRules;
 
     const CLUSTER: &str = "arn:aws:kafka:eu-west-1:123456789012:cluster/c/1-2";
@@ -233,8 +233,8 @@ mod tests {
     #[test]
     fn a_function_names_records_by_their_offsets() {
         let response = json!({"batchItemFailures": [{"itemIdentifier": {"partition": "orders-1", "offset": 16}}]});
-        let failed = failed(response.to_string().as_bytes(), &["15", "16"].into());
-        assert_eq!(failed, ["16"].into());
+        let failed = reported_failures(response.to_string().as_bytes());
+        assert_eq!(failed, Some(["16".to_owned()].into()));
     }
 
     #[test]

@@ -102,13 +102,14 @@ impl Window {
                 start: in_seconds(self.start_ms),
                 end: in_seconds(self.end_ms),
             },
+            // Harmless: the state is `{}` or raw JSON that was parsed from a response.
             state: serde_json::from_str(&self.state).ok(),
             shard_id: shard,
             event_source_arn: source_arn,
             is_final_invoke_for_window: part == WindowPart::Final,
             is_window_terminated_early: part == WindowPart::Early,
         };
-        let text = serde_json::to_string(&members).unwrap_or_default();
+        let text = serde_json::to_string(&members).expect("all keys of this JSON are strings");
         text.trim_start_matches('{').to_owned()
     }
 }

@@ -289,6 +289,7 @@ impl Reader {
         let event = self.rules.event(&batch.records);
         let mut pause = RETRY_MIN;
         loop {
+            // Harmless: `find` logs its failure, and the batch is retried.
             if let Ok(found) = self.receiver.find(&self.events).await {
                 let sent = OutgoingEvent {
                     request_id: self.events.functions.node_env.random.uuid(),

@@ -279,7 +279,7 @@ impl StreamClient<'_> {
     ) -> Result<RecordPage, ServiceError> {
         let protocol = Protocol::of(origin.source_arn)?;
         let call = protocol.call(protocol.records.0, &json!({ "ShardIterator": iterator }));
-        let wait_ms = u64::try_from(RECORDS_WAIT.as_millis()).unwrap_or_default();
+        let wait_ms = u64::try_from(RECORDS_WAIT.as_millis()).unwrap_or(0);
         let call = call
             .with_header(WAIT, HeaderValue::from(wait_ms))
             .with_response_limits(RECORDS_MAX_BYTES, 5 * RECORDS_WAIT);

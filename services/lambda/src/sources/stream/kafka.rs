@@ -56,6 +56,8 @@ pub(super) enum TopicError {
     NoTopic(String),
     #[error("Hearth does not know the login {0} of Apache Kafka.")]
     NoLogin(String),
+    #[error("The stored position {0} is not a Kafka offset. Create the mapping again.")]
+    InvalidOffset(String),
     #[error("{0}")]
     Denied(String),
     #[error("{0}")]
@@ -151,7 +153,7 @@ impl Topic {
     ) -> Result<Option<i64>, TopicError> {
         let offset = match position {
             ShardPosition::End => return Ok(None),
-            ShardPosition::After(last) => last.parse::<i64>().unwrap_or(-1) + 1,
+            ShardPosition::After(last) => parse_offset(last)?.saturating_add(1),
             ShardPosition::Oldest => self.find(secrets, shard, OffsetAt::Earliest).await?,
             ShardPosition::Since(at) => {
                 // Get the end offset before searching by time, so that a record that arrives
@@ -189,7 +191,7 @@ impl Topic {
         offset: i64,
     ) -> Result<(Vec<RecordAndOffset>, i64), TopicError> {
         let partition = self.partition(secrets, shard).await?;
-        let wait_ms = i32::try_from(RECORDS_WAIT.as_millis()).unwrap_or_default();
+        let wait_ms = i32::try_from(RECORDS_WAIT.as_millis()).unwrap_or(0);
         let page = with_timeout(partition.fetch_records(offset, 1..FETCH_BYTES, wait_ms)).await;
         self.disconnect_on_error(page).await
     }
@@ -203,7 +205,7 @@ impl Topic {
         filters: &Filters,
         offset: &str,
     ) -> Result<(RecordPage, Range<i64>), TopicError> {
-        let mut next: i64 = offset.parse().unwrap_or_default();
+        let mut next = parse_offset(offset)?;
         let (mut page, end) = self.fetch(secrets, shard, next).await?;
         let offsets = next..end;
         // An empty page before the end of the partition can be due to a transaction marker, which
@@ -361,7 +363,13 @@ fn time(at: UnixMs) -> DateTime<Utc> {
     DateTime::from_timestamp_millis(unix_ms).unwrap_or_default()
 }
 
+fn parse_offset(text: &str) -> Result<i64, TopicError> {
+    text.parse()
+        .map_err(|_| TopicError::InvalidOffset(text.to_owned()))
+}
+
 /// Extracts the partition number from a shard id.
+// Harmless: the id was formatted from a partition number of the cluster.
 fn partition_number(shard: &str) -> i32 {
     let number = shard.rsplit('-').next();
     number

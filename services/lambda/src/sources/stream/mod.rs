@@ -162,6 +162,7 @@ impl Stream {
                 () = stop.cancelled() => {}
                 () = tokio::time::sleep(wait) => {}
                 Some(completed) = readers.tasks.join_next() => {
+                    // Harmless: a task fails only by a panic, which the panic hook has logged.
                     if !readers.end(completed.ok()) {
                         // A shard's reader exited before the shard's end. Pause before restarting
                         // it, because it may exit again immediately.
@@ -243,8 +244,8 @@ impl Stream {
             return Ok((None, progress));
         }
         let stored = self.positions().store(shard, None, Some(&progress)).await?;
-        // A write conflict is ignored here. It means that another gateway reads the shard, so this
-        // shard's reader will exit soon.
+        // Harmless: a write conflict means that another gateway reads the shard, so this shard's
+        // reader will exit soon.
         Ok((stored.ok(), progress))
     }
 
@@ -260,7 +261,7 @@ impl Stream {
             progress.position == ShardPosition::End && !listed.is_empty() && !listed.contains(id)
         };
         for (id, (revision, _)) in known.iter().filter(is_removed) {
-            // A failure is ignored, because the deletion is tried again after the next listing.
+            // Harmless: the deletion is tried again after the next listing.
             drop(self.positions().store(id, Some(*revision), None).await);
         }
     }

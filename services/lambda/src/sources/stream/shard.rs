@@ -202,6 +202,7 @@ impl ShardReader {
         let (stream, shard) = (&self.stream.arn, &self.shard);
         match result {
             Ok(Ok(revision)) => {
+                // Harmless: this is only a metric, and the positions in a topic are numbers.
                 if self.stream.topic.is_some()
                     && let ShardPosition::After(offset) = &progress.position
                     && let Ok(offset) = offset.parse::<i64>()

@@ -28,6 +28,7 @@ impl Stream {
         mut job: BatchJob,
     ) -> (BatchJob, BatchOutcome) {
         let records = job.batch.records().count();
+        // Harmless: `find` logs its failure, and the batch is retried.
         let Ok(found) = self.receiver.find(&self.events).await else {
             self.count(Activity::Completed { failed: records });
             return (job, BatchOutcome::Rejected);
