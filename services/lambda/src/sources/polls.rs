@@ -5,13 +5,13 @@
 use std::time::Duration;
 
 use hearth_aws_client::RECEIVED_MAX;
+use hearth_core::Backoff;
 
 /// The maximum number of concurrent receives of one reader. This many yield about a thousand
 /// batches a second.
 const POLLS_MAX: usize = 20;
 /// Bounds of the pause after a failed request to the queue or the function.
-pub(super) const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+pub(super) const PAUSE_BACKOFF: Backoff = Backoff::from_millis(1_000, 60_000);
 
 /// The state that a queue reader carries from one receive to the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl Default for PollState {
     fn default() -> Self {
         Self {
             max: 1,
-            pause: PAUSE_MIN,
+            pause: PAUSE_BACKOFF.first,
             bytes: 0,
         }
     }
@@ -47,7 +47,7 @@ impl PollState {
         };
         *self = Self {
             max: max.clamp(1, POLLS_MAX),
-            pause: PAUSE_MIN,
+            pause: PAUSE_BACKOFF.first,
             bytes,
         };
     }
@@ -56,7 +56,7 @@ impl PollState {
     /// together, so they lengthen the pause only once.
     pub(super) fn on_failure(&mut self, pause: Duration) {
         self.max = 1;
-        self.pause = (pause * 2).min(PAUSE_MAX);
+        self.pause = PAUSE_BACKOFF.after(pause);
     }
 }
 

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_aws_client::ServiceError;
+use hearth_core::Backoff;
 use hearth_core::events::FunctionKey;
 use hearth_core::ids::UnixMs;
 use hearth_core::ids::{AccountId, MonotonicMs};
@@ -32,7 +33,7 @@ use tracing::{debug, info};
 use super::EventSource;
 use super::count::{AsyncCounter, CounterGuard};
 use super::memory::{BatchMemoryBudget, MemoryReservation};
-use super::polls::{PAUSE_MIN, PollState};
+use super::polls::{PAUSE_BACKOFF, PollState};
 use super::receiver::{EventReceiver, OutgoingEvent, ResolvedReceiver};
 use crate::events::EventRunner;
 use crate::events::retry::AttemptOutcome;
@@ -49,8 +50,7 @@ const POLL: Duration = Duration::from_secs(2);
 /// accepts: "Lambda starts processing five batches at a time".
 const FIRST: u32 = 5;
 /// Bounds of the pause before a throttled batch is tried again.
-const RETRY_MIN: Duration = Duration::from_millis(100);
-const RETRY_MAX: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: Backoff = Backoff::from_millis(100, 5_000);
 /// The visibility timeout if the queue reports none: SQS's default.
 const VISIBILITY_DEFAULT: Duration = Duration::from_secs(30);
 /// The name of the message attribute that holds the sender's trace header.
@@ -232,7 +232,7 @@ impl Reader {
                 debug!(%function, "{error}");
                 // Use the minimum pause without backoff, because checking whether the function is
                 // invocable is cheap.
-                PAUSE_MIN
+                PAUSE_BACKOFF.first
             }
             NoBatchReason::Queue(_) => {
                 self.receiver
@@ -395,7 +395,7 @@ impl Reader {
     ) -> (AttemptOutcome, bool) {
         let trace_id = trace(messages, found.mark().0)
             .map_or_else(|| self.events.functions.new_trace_id(), String::clone);
-        let mut pause = RETRY_MIN;
+        let mut pause = RETRY_BACKOFF.first;
         let mut hidden = None;
         loop {
             let sent = OutgoingEvent {
@@ -436,7 +436,7 @@ impl Reader {
                     if left <= pause || tokio::time::timeout(left, again).await.is_err() {
                         return (end, false);
                     }
-                    pause = (pause * 2).min(RETRY_MAX);
+                    pause = RETRY_BACKOFF.after(pause);
                 }
                 _ => return (end, false),
             }

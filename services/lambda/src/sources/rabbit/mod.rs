@@ -15,6 +15,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearth_core::Backoff;
 use hearth_core::ids::AccountId;
 use tokio::time::{Sleep, sleep};
 use tokio_util::sync::CancellationToken;
@@ -34,11 +35,9 @@ use crate::mapping::rabbit::{FailureBackoff, RabbitRules};
 use crate::mapping::stream::ShardProgress;
 
 /// Bounds of the pause after a failure of the connection.
-const PAUSE_MIN: Duration = Duration::from_millis(500);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+const PAUSE_BACKOFF: Backoff = Backoff::from_millis(500, 30_000);
 /// Bounds of the pause before a throttled batch is tried again.
-const RETRY_MIN: Duration = Duration::from_millis(100);
-const RETRY_MAX: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: Backoff = Backoff::from_millis(100, 5_000);
 
 /// Reads a RabbitMQ queue for one event source mapping.
 #[derive(Debug)]
@@ -184,13 +183,13 @@ impl Reader {
         let (queue, function) = (&self.rules.queue, &self.receiver.key.function);
         let node = self.events.node_id().0;
         info!(queue, %function, node, "this gateway reads a queue of RabbitMQ");
-        let (mut pause, mut output) = (PAUSE_MIN, None);
+        let (mut pause, mut output) = (PAUSE_BACKOFF.first, None);
         while let Err(error) = self.read(&stop, &mut pause, &mut output).await {
             let what = "a queue of RabbitMQ cannot be read";
             self.receiver.monitor.failure(&self.events, what, &error);
             self.show(&mut output, None, Some(error.to_string())).await;
             stop.run_until_cancelled(sleep(pause)).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            pause = PAUSE_BACKOFF.after(pause);
         }
         info!(queue, %function, node, "this gateway no longer reads a queue of RabbitMQ");
     }
@@ -237,7 +236,7 @@ impl Reader {
             largest: 0,
             too_large: 0,
         };
-        *pause = PAUSE_MIN;
+        *pause = PAUSE_BACKOFF.first;
         self.show(output, None, None).await;
         let mut failures = FailureBackoff::default();
         loop {
@@ -278,7 +277,7 @@ impl Reader {
         loop {
             match self.receiver.find(&self.events).await {
                 Ok(found) if found.is_invocable() => return found,
-                _ => sleep(PAUSE_MIN).await,
+                _ => sleep(PAUSE_BACKOFF.first).await,
             }
         }
     }
@@ -287,7 +286,7 @@ impl Reader {
     /// `None` after `stop`.
     async fn invoke(&self, batch: &Batch, stop: &CancellationToken) -> Option<bool> {
         let event = self.rules.event(&batch.records);
-        let mut pause = RETRY_MIN;
+        let mut pause = RETRY_BACKOFF.first;
         loop {
             // Harmless: `find` logs its failure, and the batch is retried.
             if let Ok(found) = self.receiver.find(&self.events).await {
@@ -309,7 +308,7 @@ impl Reader {
                 }
             }
             stop.run_until_cancelled(sleep(pause)).await?;
-            pause = (pause * 2).min(RETRY_MAX);
+            pause = RETRY_BACKOFF.after(pause);
         }
     }
 }

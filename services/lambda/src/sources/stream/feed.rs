@@ -8,7 +8,7 @@ use std::time::Duration;
 use tracing::{debug, warn};
 
 use super::server::ReadError;
-use super::{PAUSE_MAX, PAUSE_MIN, Stream};
+use super::{PAUSE_BACKOFF, Stream};
 use crate::mapping::metrics::Activity;
 use crate::mapping::stream::{ReadPacer, Record, ShardPosition, ShardProgress};
 use crate::sources::memory::MemoryReservation;
@@ -70,14 +70,14 @@ impl ShardFeed {
     /// cannot be invoked.
     pub(super) async fn next(mut self) -> (Self, FeedPage) {
         let stream = Arc::clone(&self.stream);
-        let (mut pause, mut output) = (PAUSE_MIN, None);
+        let (mut pause, mut output) = (PAUSE_BACKOFF.first, None);
         tokio::time::sleep(std::mem::take(&mut self.pause)).await;
         loop {
             let found = match stream.receiver.find(&stream.events).await {
                 Ok(found) if found.is_invocable() => found,
                 _ => {
                     debug!(function = %stream.receiver.key.function, "the function cannot be invoked now");
-                    tokio::time::sleep(PAUSE_MIN).await;
+                    tokio::time::sleep(PAUSE_BACKOFF.first).await;
                     continue;
                 }
             };
@@ -114,7 +114,7 @@ impl ShardFeed {
                 stream.positions().store_result(&mut output, problem).await;
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            pause = PAUSE_BACKOFF.after(pause);
         }
     }
 

@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearth_core::Backoff;
 use hearth_core::error::Error;
 use hearth_core::ids::{AccountId, UnixMs};
 use tokio::task::JoinSet;
@@ -46,8 +47,7 @@ const LIST_EVERY: Duration = Duration::from_secs(20);
 /// stream gets its first shard soon.
 const LIST_SOON: Duration = Duration::from_secs(1);
 /// Bounds of the pause after a failure.
-const PAUSE_MIN: Duration = Duration::from_millis(500);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+const PAUSE_BACKOFF: Backoff = Backoff::from_millis(500, 30_000);
 
 /// A stream with the mapping that reads it.
 #[derive(Debug)]
@@ -128,7 +128,7 @@ impl Stream {
         let (function, node) = (&stream.receiver.key.function, stream.events.node_id().0);
         info!(stream = stream.arn, %function, node, "this gateway reads a stream");
         let mut readers = ShardReaders::default();
-        let (mut pause, mut output) = (PAUSE_MIN, None);
+        let (mut pause, mut output) = (PAUSE_BACKOFF.first, None);
         while !stop.is_cancelled() {
             let was_shown = output.is_some();
             let wait = match stream
@@ -136,7 +136,7 @@ impl Stream {
                 .await
             {
                 Ok(()) => {
-                    (pause, output) = (PAUSE_MIN, None);
+                    (pause, output) = (PAUSE_BACKOFF.first, None);
                     if readers.reading.is_empty() {
                         LIST_SOON
                     } else {
@@ -154,7 +154,7 @@ impl Stream {
                         stream.positions().store_result(&mut output, problem).await;
                     }
                     let wait = pause;
-                    pause = (pause * 2).min(PAUSE_MAX);
+                    pause = PAUSE_BACKOFF.after(pause);
                     wait
                 }
             };
@@ -166,7 +166,7 @@ impl Stream {
                     if !readers.end(completed.ok()) {
                         // A shard's reader exited before the shard's end. Pause before restarting
                         // it, because it may exit again immediately.
-                        tokio::time::sleep(PAUSE_MIN).await;
+                        tokio::time::sleep(PAUSE_BACKOFF.first).await;
                     }
                 }
             }
