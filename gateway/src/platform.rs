@@ -72,7 +72,7 @@ impl Inviting for InvocationCaller<'_> {
     fn source(&self) -> String {
         self.caller.source()
     }
-    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
+    fn is_allowed(&self, question: &AccessQuery<'_>) -> bool {
         let access = access(self.app, question);
         authority::resource_policy_allows(&self.app.iam.directory, self.caller, &access)
     }
@@ -95,7 +95,7 @@ impl Inviting for ResourceInvoker<'_> {
     fn is_owner(&self) -> bool {
         false
     }
-    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
+    fn is_allowed(&self, question: &AccessQuery<'_>) -> bool {
         let account = self.0.account.as_str();
         let source = [
             ("aws:sourceaccount", account),

@@ -43,11 +43,11 @@ pub(crate) fn authorize<'a>(
         }
         let action = format!("events:{}", operation.name);
         let (bus, resource) = names::resource(cx, operation.name, &members.named);
-        let facts = match operation.name {
+        let condition_keys = match operation.name {
             "PutRule" => pattern_keys(members.named.get("EventPattern").and_then(Value::as_str)),
             _ => ConditionContext::default(),
         };
-        check(cx, &bus, &action, &resource, &facts.context())
+        check(cx, &bus, &action, &resource, &condition_keys.context())
     })
 }
 
@@ -81,29 +81,31 @@ fn check_entries(cx: &Context, entries: &[Value]) -> Result<(), Error> {
 /// Returns the IAM condition keys that describe a rule's event pattern. If a field of the pattern
 /// is not a list of strings, the value of its key stays unknown.
 fn pattern_keys(pattern: Option<&str>) -> ConditionContext {
-    let mut facts = ConditionContext::default();
+    let mut condition_keys = ConditionContext::default();
     let Some(pattern) = pattern.filter(|text| !text.is_empty()) else {
-        FIELDS.iter().for_each(|(key, _)| facts.declare(*key));
-        return facts;
+        FIELDS
+            .iter()
+            .for_each(|(key, _)| condition_keys.declare(*key));
+        return condition_keys;
     };
     // Harmless: the keys stay unknown, and the handler rejects the pattern.
     let parsed = hearth_core::json::from_str::<Value>(pattern).ok();
     let Some(parsed) = parsed.filter(|_| !pattern.contains("$or")) else {
-        return facts;
+        return condition_keys;
     };
     for (key, pointer) in FIELDS {
         match parsed.pointer(pointer) {
-            None => facts.declare(key),
+            None => condition_keys.declare(key),
             Some(Value::Array(values)) if values.iter().all(Value::is_string) => {
                 values
                     .iter()
                     .filter_map(Value::as_str)
-                    .for_each(|value| facts.add(key, value));
+                    .for_each(|value| condition_keys.add(key, value));
             }
             Some(_) => {}
         }
     }
-    facts
+    condition_keys
 }
 
 /// Checks that the caller may perform one action. The root user needs no check on its own account's

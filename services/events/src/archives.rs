@@ -62,12 +62,12 @@ pub(crate) async fn archive_event(
             payload: Bytes::copy_from_slice(text.as_bytes()),
             delay: Duration::ZERO,
         };
-        let terms = MessageOptions {
+        let options = MessageOptions {
             keep: Duration::from_hours(24 * u64::try_from(days).unwrap_or(0)),
             group: None,
             unique: None,
         };
-        let stored = home.platform.messages().send(message, terms).await;
+        let stored = home.platform.messages().send(message, options).await;
         stored.map_err(log_failure)?;
     }
     Ok(())

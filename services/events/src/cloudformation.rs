@@ -43,9 +43,9 @@ const TYPES: &[ResourceHandlers] = &[
         update: |job| Box::pin(permission(job)),
         delete: |job| {
             Box::pin(async move {
-                let place = job.before.map(|before| before.handle.clone());
-                let place = Value::Object(place.unwrap_or_default());
-                job.remove("events", "RemovePermission", place).await
+                let identifier = job.before.map(|before| before.handle.clone());
+                let identifier = Value::Object(identifier.unwrap_or_default());
+                job.remove("events", "RemovePermission", identifier).await
             })
         },
     },
@@ -115,7 +115,7 @@ async fn rule(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
         Some(before) => before.id.rsplit('|').next().unwrap_or_default().to_owned(),
         None => job.name("Name", 64),
     };
-    let place = json!({ "Name": name, "EventBusName": bus });
+    let identifier = json!({ "Name": name, "EventBusName": bus });
     let id = match bus.rsplit('/').next().unwrap_or_default() {
         "default" => name.clone(),
         bus => format!("{bus}|{name}"),
@@ -123,7 +123,7 @@ async fn rule(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     // A rule that moves to another bus is a new resource that replaces the old one, so check
     // whether a rule with that name already exists there.
     if job.id() != id && !job.is_own("Name") {
-        match job.call("events", "DescribeRule", place.clone()).await {
+        match job.call("events", "DescribeRule", identifier.clone()).await {
             Err(failure) if failure.is_not_found() => {}
             Err(failure) => return Err(failure),
             Ok(_) => {
@@ -144,12 +144,12 @@ async fn rule(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     }));
     let reply = job.call("events", "PutRule", input).await?;
     let arn = json!({ "Arn": member(&reply, "RuleArn") });
-    let created = physical(id, arn, place.clone());
+    let created = physical(id, arn, identifier.clone());
     job.record_partial(&created);
     let targets = job.items("Targets");
     if job.changed.contains("Targets") {
         let is_selected = |id: &str| targets.iter().any(|target| text(&target["Id"]) == id);
-        remove_targets(job, &place, |id| {
+        remove_targets(job, &identifier, |id| {
             !is_selected(id) && job.owns("Targets", id)
         })
         .await?;
@@ -171,10 +171,11 @@ async fn rule(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
 /// Removes the targets of a rule whose ids `is_stale` selects.
 async fn remove_targets(
     job: &ResourceJob<'_>,
-    place: &Value,
+    identifier: &Value,
     is_stale: impl Fn(&str) -> bool,
 ) -> Result<(), CallError> {
-    let mut input = json!({ "Rule": place["Name"], "EventBusName": place["EventBusName"] });
+    let mut input =
+        json!({ "Rule": identifier["Name"], "EventBusName": identifier["EventBusName"] });
     let found = match job.call("events", "ListTargetsByRule", input.clone()).await {
         Err(failure) if failure.is_not_found() => return Ok(()),
         found => found?,
@@ -193,10 +194,10 @@ async fn remove_targets(
 }
 
 async fn delete_rule(job: &ResourceJob<'_>) -> Result<(), CallError> {
-    let place = job.before.map(|before| before.handle.clone());
-    let place = Value::Object(place.unwrap_or_default());
-    remove_targets(job, &place, |_| true).await?;
-    job.remove("events", "DeleteRule", place).await
+    let identifier = job.before.map(|before| before.handle.clone());
+    let identifier = Value::Object(identifier.unwrap_or_default());
+    remove_targets(job, &identifier, |_| true).await?;
+    job.remove("events", "DeleteRule", identifier).await
 }
 
 async fn bus(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
@@ -240,7 +241,7 @@ async fn permission(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError
         .text("EventBusName")
         .unwrap_or_else(|| "default".to_owned());
     let id = job.text("StatementId").unwrap_or_default();
-    let place = json!({ "EventBusName": bus, "StatementId": id });
+    let identifier = json!({ "EventBusName": bus, "StatementId": id });
     let mut input = without_nulls(json!({
         "EventBusName": bus,
         "StatementId": id,
@@ -267,7 +268,7 @@ async fn permission(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError
         input = json!({ "EventBusName": bus, "Policy": policy.to_string() });
     }
     job.call("events", "PutPermission", input).await?;
-    Ok(physical(format!("{bus}|{id}"), Value::Null, place))
+    Ok(physical(format!("{bus}|{id}"), Value::Null, identifier))
 }
 
 /// Creates or updates a resource whose properties are the members of its operations.
@@ -292,9 +293,9 @@ async fn put_named_resource(
     };
     let operation = format!("{verb}{noun}");
     job.update("events", &operation, input).await?;
-    let place = json!({ name_of: name });
+    let identifier = json!({ name_of: name });
     let found = job
-        .call("events", &format!("Describe{noun}"), place)
+        .call("events", &format!("Describe{noun}"), identifier)
         .await?;
     let arn = member(&found, &format!("{noun}Arn"));
     let attributes = json!({

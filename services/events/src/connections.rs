@@ -110,8 +110,8 @@ fn to_snake_case(value: &Value) -> Value {
     let name = |name: &String| {
         let plain = name.replace("OAuth", "Oauth").replace("ID", "Id");
         let mut lower = String::new();
-        for (place, character) in plain.char_indices() {
-            if character.is_ascii_uppercase() && place > 0 {
+        for (position, character) in plain.char_indices() {
+            if character.is_ascii_uppercase() && position > 0 {
                 lower.push('_');
             }
             lower.push(character.to_ascii_lowercase());

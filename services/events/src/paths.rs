@@ -47,9 +47,9 @@ fn at<'a>(value: &'a Value, step: &str) -> Vec<&'a Value> {
         Value::Array(values) if step == "*" => values.iter().collect(),
         Value::Object(fields) => fields.get(step).into_iter().collect(),
         Value::Array(values) => {
-            let place: Option<usize> = step.parse().ok();
-            place
-                .and_then(|place| values.get(place))
+            let position: Option<usize> = step.parse().ok();
+            position
+                .and_then(|position| values.get(position))
                 .into_iter()
                 .collect()
         }

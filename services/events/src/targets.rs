@@ -181,10 +181,10 @@ pub(crate) async fn list_targets_by_rule(
     let found = rules::find(&bus.owner_context(cx), &bus, &input.rule).await?;
     let after = after(input.next_token.as_deref())?;
     let mut rest = found.value.targets;
-    let place = rest
+    let position = rest
         .iter()
         .position(|target| Some(&target.id) == after.as_ref());
-    rest.drain(..place.map_or(0, |place| place + 1));
+    rest.drain(..position.map_or(0, |position| position + 1));
     let limit = limit(input.limit);
     let more = rest.len() > limit;
     rest.truncate(limit);

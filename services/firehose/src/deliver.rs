@@ -296,7 +296,7 @@ async fn write(
     let at = i64::try_from(cx.platform.unix_ms() / 1_000).unwrap_or(0);
     let at = OffsetDateTime::from_unix_timestamp(at).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     let id = cx.uuid();
-    let facts = PrefixVariables {
+    let variables = PrefixVariables {
         at,
         error,
         random: &id.replace('-', ""),
@@ -316,7 +316,11 @@ async fn write(
     };
     let key = format!(
         "{}{}{extension}",
-        prefix(&destination.prefix, &destination.error_output_prefix, facts),
+        prefix(
+            &destination.prefix,
+            &destination.error_output_prefix,
+            variables
+        ),
         file(&found.name, found.value.version, at, &id)
     );
     let bucket = Arn::parts(&destination.bucket).resource;

@@ -17,20 +17,20 @@ pub(crate) struct PrefixVariables<'a> {
 }
 
 /// Returns the prefix of an object.
-pub(crate) fn prefix(prefix: &str, error_prefix: &str, facts: PrefixVariables<'_>) -> String {
-    match facts.error {
-        None if prefix.contains("!{") => evaluate(prefix, facts),
-        None => evaluate(&format!("{prefix}{HOUR}"), facts),
-        Some(_) if error_prefix.contains("!{") => evaluate(error_prefix, facts),
+pub(crate) fn prefix(prefix: &str, error_prefix: &str, variables: PrefixVariables<'_>) -> String {
+    match variables.error {
+        None if prefix.contains("!{") => evaluate(prefix, variables),
+        None => evaluate(&format!("{prefix}{HOUR}"), variables),
+        Some(_) if error_prefix.contains("!{") => evaluate(error_prefix, variables),
         Some(error) if error_prefix.is_empty() && !prefix.contains("!{") => {
-            evaluate(&format!("{prefix}{error}/{HOUR}"), facts)
+            evaluate(&format!("{prefix}{error}/{HOUR}"), variables)
         }
-        Some(error) => evaluate(&format!("{error_prefix}{error}/{HOUR}"), facts),
+        Some(error) => evaluate(&format!("{error_prefix}{error}/{HOUR}"), variables),
     }
 }
 
 /// Replaces the expressions `!{namespace:value}`. Unknown ones are left as they are.
-fn evaluate(text: &str, facts: PrefixVariables<'_>) -> String {
+fn evaluate(text: &str, variables: PrefixVariables<'_>) -> String {
     let mut done = String::new();
     let mut rest = text;
     while let Some((before, (expression, after))) = rest
@@ -39,11 +39,11 @@ fn evaluate(text: &str, facts: PrefixVariables<'_>) -> String {
     {
         done += before;
         match expression.split_once(':') {
-            Some(("timestamp", pattern)) => done += &date(pattern, facts.at),
+            Some(("timestamp", pattern)) => done += &date(pattern, variables.at),
             Some(("firehose", "random-string")) => {
-                done.extend(facts.random.chars().take(11));
+                done.extend(variables.random.chars().take(11));
             }
-            Some(("firehose", "error-output-type")) => done += facts.error.unwrap_or_default(),
+            Some(("firehose", "error-output-type")) => done += variables.error.unwrap_or_default(),
             _ => done += &format!("!{{{expression}}}"),
         }
         rest = after;
@@ -130,13 +130,13 @@ mod tests {
             ),
             ("!{open", "", None, "!{open"),
         ] {
-            let facts = PrefixVariables {
+            let variables = PrefixVariables {
                 at,
                 error,
                 random: "abcdefghijklmno",
             };
             assert_eq!(
-                prefix(own, of_errors, facts),
+                prefix(own, of_errors, variables),
                 requested,
                 "{own} {of_errors}"
             );

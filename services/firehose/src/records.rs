@@ -140,12 +140,12 @@ async fn buffer_records(
             payload,
             delay: Duration::ZERO,
         };
-        let terms = MessageOptions {
+        let options = MessageOptions {
             keep: RETENTION,
             group: None,
             unique: None,
         };
-        log.send(message, terms).await.map_err(unavailable)?;
+        log.send(message, options).await.map_err(unavailable)?;
     }
     cx.set_timers(name, &stream).await?;
     Ok(records.iter().map(|_| cx.uuid()).collect())

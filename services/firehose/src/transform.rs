@@ -99,9 +99,9 @@ async fn change(
 
 fn event(cx: &Context, stream: &str, records: &[Bytes]) -> Value {
     let now = cx.platform.unix_ms();
-    let records = records.iter().enumerate().map(|(place, record)| {
+    let records = records.iter().enumerate().map(|(position, record)| {
         json!({
-            "recordId": place.to_string(),
+            "recordId": position.to_string(),
             "approximateArrivalTimestamp": now,
             "data": STANDARD.encode(record),
         })
@@ -119,8 +119,8 @@ fn read(records: &[Bytes], response: &Value, changed: &mut TransformOutput) {
     let responses = response["records"].as_array().into_iter().flatten();
     let responses = responses.filter_map(|one| Some((one["recordId"].as_str()?, one)));
     let responses: BTreeMap<&str, &Value> = responses.collect();
-    for (place, record) in records.iter().enumerate() {
-        let id = place.to_string();
+    for (position, record) in records.iter().enumerate() {
+        let id = position.to_string();
         let mut failed = |code, reason: &str| {
             changed.failed.push(FailedRecord {
                 data: record.clone(),

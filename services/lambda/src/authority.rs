@@ -74,11 +74,18 @@ pub(crate) fn authorize<'a>(
             crate::check(operation, input)?;
             Err(api_error(error))
         })?;
-        let facts = conditions::stored_keys(cx, operation.name, function.as_ref(), members).await?;
-        check(cx, operation.name, function.as_ref(), members, &facts)?;
+        let condition_keys =
+            conditions::stored_keys(cx, operation.name, function.as_ref(), members).await?;
+        check(
+            cx,
+            operation.name,
+            function.as_ref(),
+            members,
+            &condition_keys,
+        )?;
         match foreign {
             Some(function) if !is_invocation(operation.name) => {
-                check_cross_account(cx, &function, operation.name, &facts.context())
+                check_cross_account(cx, &function, operation.name, &condition_keys.context())
             }
             Some(_) | None => Ok(()),
         }
@@ -108,7 +115,7 @@ fn check(
     operation: &str,
     function: Option<&FunctionRef>,
     members: &Members,
-    facts: &ConditionContext,
+    condition_keys: &ConditionContext,
 ) -> Result<(), ApiError> {
     let record = function.and_then(|function| record(cx, function));
     let policy = record.as_ref().zip(function);
@@ -122,7 +129,7 @@ fn check(
         resource: &resource(&scope, function, members),
         policy,
         is_own: function.is_none_or(|f| f.account == scope.account),
-        context: &facts.context(),
+        context: &condition_keys.context(),
     };
     cx.permissions.check_access(&question)?;
     if is_tagged(operation, members) {
@@ -198,11 +205,11 @@ pub(crate) fn check_tags(cx: &Context, function: &FunctionRef) -> Result<(), Api
     };
     let is_own = function.account == *cx.account();
     let record = record(cx, &function);
-    let mut facts = ConditionContext::default();
+    let mut condition_keys = ConditionContext::default();
     if let Some(record) = &record {
-        facts.add_resource_tags("lambda", record.tags());
+        condition_keys.add_resource_tags("lambda", record.tags());
     }
-    let context = &facts.context();
+    let context = &condition_keys.context();
     if !is_own {
         check_cross_account(cx, &function, action, context)?;
     }

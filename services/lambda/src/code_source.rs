@@ -247,24 +247,24 @@ mod tests {
     }
 
     #[test]
-    fn an_archive_is_in_one_place() {
-        let place = |zip, bucket, key| members(zip, bucket, key).into_source("none");
+    fn an_archive_has_exactly_one_source() {
+        let source = |zip, bucket, key| members(zip, bucket, key).into_source("none");
         assert!(matches!(
-            place(true, false, false),
+            source(true, false, false),
             Ok(ArchiveSource::Sent(_))
         ));
         assert!(matches!(
-            place(false, true, true),
+            source(false, true, true),
             Ok(ArchiveSource::OnS3 { .. })
         ));
         for half in [
-            place(false, true, false),
-            place(false, false, true),
-            place(false, false, false),
+            source(false, true, false),
+            source(false, false, true),
+            source(false, false, false),
         ] {
             assert_eq!(half.unwrap_err().message(), "none");
         }
-        assert!(place(true, true, true).is_err() && place(true, false, true).is_err());
+        assert!(source(true, true, true).is_err() && source(true, false, true).is_err());
     }
 
     #[test]

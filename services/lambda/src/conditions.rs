@@ -37,24 +37,24 @@ pub(crate) async fn stored_keys(
     function: Option<&FunctionRef>,
     members: &Map<String, Value>,
 ) -> Result<ConditionContext, ApiError> {
-    let mut facts = ConditionContext::default();
+    let mut condition_keys = ConditionContext::default();
     if cx.caller.is_root() {
-        return Ok(facts);
+        return Ok(condition_keys);
     }
     let text = |name: &str| members.get(name).and_then(Value::as_str);
     // Harmless: the handler rejects an invalid function name.
     let named = |name: &str| resolve(cx.account(), &cx.region, name, None).ok();
     if matches!(operation, "CreateFunction" | "UpdateFunctionConfiguration") {
-        facts.declare("lambda:vpcids");
+        condition_keys.declare("lambda:vpcids");
         // The first subnet determines the VPC id, because all subnets of a function are in one VPC.
         let config = members.get("VpcConfig");
         if let Some(id) = config.and_then(|config| config["SubnetIds"][0].as_str())
             && let Some(subnet) = cx.get::<Subnet>(id).await?
         {
-            facts.add("lambda:vpcids", subnet.value.vpc);
+            condition_keys.add("lambda:vpcids", subnet.value.vpc);
         }
     } else if operation.contains("EventSourceMapping") {
-        facts.declare("lambda:functionarn");
+        condition_keys.declare("lambda:functionarn");
         let stored = match text("UUID") {
             Some(id) => cx.get::<Mapping>(id).await?,
             None => None,
@@ -65,12 +65,12 @@ pub(crate) async fn stored_keys(
             qualifier: mapping.value.qualifier,
         });
         if let Some(function) = text("FunctionName").and_then(named).or(stored) {
-            facts.add("lambda:functionarn", function.arn(&cx.region));
+            condition_keys.add("lambda:functionarn", function.arn(&cx.region));
         }
     } else if let Some(function) = function.filter(|_| operation.contains("FunctionUrl")) {
-        facts.add("lambda:functionarn", function.arn(&cx.region));
+        condition_keys.add("lambda:functionarn", function.arn(&cx.region));
     }
-    Ok(facts)
+    Ok(condition_keys)
 }
 
 /// Returns the tags of a resource. Versions and aliases have the tags of their function. A

@@ -55,7 +55,7 @@ pub trait InvokingPrincipal: Sync {
         true
     }
     /// Whether the policy of another account's function allows the invocation.
-    fn is_let(&self, question: &AccessQuery<'_>) -> bool;
+    fn is_allowed(&self, question: &AccessQuery<'_>) -> bool;
 }
 
 impl InvokingPrincipal for Context {
@@ -71,7 +71,7 @@ impl InvokingPrincipal for Context {
             _ => self.caller.source(),
         }
     }
-    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
+    fn is_allowed(&self, question: &AccessQuery<'_>) -> bool {
         self.permissions.resource_policy_allows(question)
     }
 }
@@ -274,20 +274,20 @@ pub async fn prepare(
     };
     // A caller that may not invoke another account's function does not learn whether the function
     // exists.
-    let is_let = |record: &FunctionRecord| {
-        let mut facts = ConditionContext::default();
-        facts.declare("lambda:");
-        facts.add_resource_tags("lambda", record.tags());
-        caller.is_let(&AccessQuery {
+    let is_allowed = |record: &FunctionRecord| {
+        let mut condition_keys = ConditionContext::default();
+        condition_keys.declare("lambda:");
+        condition_keys.add_resource_tags("lambda", record.tags());
+        caller.is_allowed(&AccessQuery {
             action: ACTION,
             resource: &function.arn(region),
             policy: record.policy(function.qualifier.as_ref()),
             is_own: false,
-            context: &facts.context(),
+            context: &condition_keys.context(),
         })
     };
     let is_own = function.account == *caller.account() && caller.is_owner();
-    if !is_own && !record.as_ref().is_ok_and(|record| is_let(record)) {
+    if !is_own && !record.as_ref().is_ok_and(|record| is_allowed(record)) {
         let action = "InvokeFunction";
         return Err(denied(&caller.arn(), region, &function, action));
     }

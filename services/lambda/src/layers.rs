@@ -235,12 +235,12 @@ pub(super) async fn list(
     cx: &Context,
     input: ListLayersRequest,
 ) -> Result<ListLayersResponse, ApiError> {
-    let place: Option<LayerCursor> = input.marker.as_deref().map(page::from_marker).transpose()?;
+    let cursor: Option<LayerCursor> = input.marker.as_deref().map(page::from_marker).transpose()?;
     let filter = LayerFilter {
         runtime: input.compatible_runtime,
         architecture: input.compatible_architecture,
     };
-    let (after, mut last) = match place {
+    let (after, mut last) = match cursor {
         // A layer's versions are listed newest first, so resuming after version 0 skips all of
         // them.
         Some(LayerCursor::After(name)) => (Some(LayerVersion::document_name(&name, 0)), Some(name)),
@@ -484,9 +484,9 @@ mod tests {
             (Some(&a), &within),
             (Some(&b), &LayerCursor::After(b.clone())),
         ] {
-            let place = LayerCursor::after_document(document(), listed);
-            assert_eq!(place, *expected);
-            assert_eq!(place.to_string().parse::<LayerCursor>().unwrap(), place);
+            let cursor = LayerCursor::after_document(document(), listed);
+            assert_eq!(cursor, *expected);
+            assert_eq!(cursor.to_string().parse::<LayerCursor>().unwrap(), cursor);
         }
         assert!("a b".parse::<LayerCursor>().is_err());
     }

@@ -26,7 +26,7 @@ pub struct RunningInvocation {
     /// The result of the invocation, until it is taken.
     end: Option<InvocationResult>,
     /// The invocation's slot among the requests in flight.
-    _place: BudgetShare,
+    _share: BudgetShare,
 }
 
 impl fmt::Debug for RunningInvocation {
@@ -36,7 +36,7 @@ impl fmt::Debug for RunningInvocation {
 }
 
 impl RunningInvocation {
-    pub fn begin(lambda: Arc<LambdaComponents>, mut call: InvokeCall, place: BudgetShare) -> Self {
+    pub fn begin(lambda: Arc<LambdaComponents>, mut call: InvokeCall, share: BudgetShare) -> Self {
         let (sink, source) = parts::channel();
         call.parts = Some(sink);
         Self {
@@ -44,7 +44,7 @@ impl RunningInvocation {
             parts: source,
             first: None,
             end: None,
-            _place: place,
+            _share: share,
         }
     }
 

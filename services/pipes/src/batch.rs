@@ -28,38 +28,42 @@ pub async fn pass(
 ) -> Result<RecordOutcomes, CallError> {
     let settings = PipeSettings::from_pipe(pipe)?;
     let now = cx.platform.unix_ms();
-    let facts = PipeVariables {
+    let variables = PipeVariables {
         pipe,
         settings: &settings,
         unix_ms: now,
         at: timestamp(now),
     };
-    let passed = carry(cx, &facts, batch).await;
+    let passed = carry(cx, &variables, batch).await;
     if let Err(failure) = &passed {
         // Harmless: the reader logs the same failure, and the pipe must continue.
-        drop(log(cx, &facts, failure).await);
+        drop(log(cx, &variables, failure).await);
     }
     passed
 }
 
 async fn carry(
     cx: &Context,
-    facts: &PipeVariables<'_>,
+    variables: &PipeVariables<'_>,
     batch: &SourceBatch,
 ) -> Result<RecordOutcomes, CallError> {
-    let role = cx.assume_role(&facts.pipe.role, crate::PRINCIPAL, &facts.pipe.arn)?;
+    let role = cx.assume_role(&variables.pipe.role, crate::PRINCIPAL, &variables.pipe.arn)?;
     let events = events(batch)?.into_iter();
     let (ids, events): (Vec<_>, Vec<_>) = events.map(|PipeEvent { id, json }| (id, json)).unzip();
-    let events = enrich(&role, facts, events).await?;
-    let parameters = facts.settings.target_parameters.as_ref();
+    let events = enrich(&role, variables, events).await?;
+    let parameters = variables.settings.target_parameters.as_ref();
     let template = parameters.and_then(|all| all.input_template.as_deref());
-    let sent = OutgoingEvent::all(events, template, facts)?;
+    let sent = OutgoingEvent::all(events, template, variables)?;
     let failed = if sent.is_empty() {
         FailedEvents::default()
     } else {
-        target::send(&role, facts, &sent).await?
+        target::send(&role, variables, &sent).await?
     };
-    Ok(outcomes(&ids, facts.settings.enrichment.is_some(), &failed))
+    Ok(outcomes(
+        &ids,
+        variables.settings.enrichment.is_some(),
+        &failed,
+    ))
 }
 
 /// Returns the outcomes of the source's events `ids`. If a failure cannot be mapped back to one of
@@ -68,12 +72,12 @@ async fn carry(
 fn outcomes(ids: &[Option<String>], is_enriched: bool, failed: &FailedEvents) -> RecordOutcomes {
     let known: BTreeSet<&String> = ids.iter().flatten().collect();
     let has_unknown_id = failed.ids.iter().any(|id| !known.contains(id));
-    if has_unknown_id || (is_enriched && !failed.places.is_empty()) {
+    if has_unknown_id || (is_enriched && !failed.positions.is_empty()) {
         return RecordOutcomes::default();
     }
-    let processed = ids.iter().enumerate().map(|(place, id)| {
+    let processed = ids.iter().enumerate().map(|(position, id)| {
         let is_reported = id.as_ref().is_some_and(|id| failed.ids.contains(id));
-        !is_reported && !failed.places.contains(&place)
+        !is_reported && !failed.positions.contains(&position)
     });
     processed.collect()
 }
@@ -81,15 +85,15 @@ fn outcomes(ids: &[Option<String>], is_enriched: bool, failed: &FailedEvents) ->
 /// Returns the events for the target: those of the source, or the enrichment's response.
 async fn enrich(
     cx: &Context,
-    facts: &PipeVariables<'_>,
+    variables: &PipeVariables<'_>,
     events: Vec<String>,
 ) -> Result<Vec<String>, CallError> {
-    let Some(arn) = &facts.settings.enrichment else {
+    let Some(arn) = &variables.settings.enrichment else {
         return Ok(events);
     };
-    let parameters = facts.settings.enrichment_parameters.as_ref();
+    let parameters = variables.settings.enrichment_parameters.as_ref();
     let template = parameters.and_then(|all| all.input_template.as_deref());
-    let sent = OutgoingEvent::all(events, template, facts)?;
+    let sent = OutgoingEvent::all(events, template, variables)?;
     let mut enriched = Vec::new();
     if Arn::parts(arn).service == "lambda" {
         for (_, array) in target::arrays(&sent, SYNC_REQUEST_MAX_BYTES) {
@@ -109,17 +113,17 @@ async fn enrich(
 /// Writes a failure to the log of the pipe, if it has one.
 async fn log(
     cx: &Context,
-    facts: &PipeVariables<'_>,
+    variables: &PipeVariables<'_>,
     failure: &CallError,
 ) -> Result<(), CallError> {
-    let log = facts.settings.log.as_ref();
+    let log = variables.settings.log.as_ref();
     let log = log.filter(|log| log.level.as_deref() != Some("OFF"));
     let Some(group) = log.and_then(|log| log.group.as_deref()) else {
         return Ok(());
     };
     let message = json!({
-        "resourceArn": facts.pipe.arn,
-        "timestamp": facts.unix_ms,
+        "resourceArn": variables.pipe.arn,
+        "timestamp": variables.unix_ms,
         "executionId": cx.uuid(),
         "messageType": "ExecutionFailed",
         "logLevel": "ERROR",
@@ -127,6 +131,6 @@ async fn log(
     });
     let line = message.to_string();
     let mut message = TargetMessage::new(&line);
-    message.key = Some(facts.pipe.name());
+    message.key = Some(variables.pipe.name());
     Target::new(group).send(cx, message).await
 }

@@ -11,10 +11,6 @@ use serde_json::Value;
 
 use crate::documents::PipeSettings;
 
-/// The size up to which a payload is parsed however many values it has: that of the largest message
-/// of SQS. Only one event is parsed at a time.
-const DENSE_PAYLOAD_MAX_BYTES: usize = 1 << 20;
-
 /// The values that a template can refer to besides the event.
 pub(crate) struct PipeVariables<'a> {
     pub(crate) pipe: &'a Pipe,
@@ -31,9 +27,9 @@ fn too_complex() -> CallError {
     CallError::new("EventTooComplex", text, 400)
 }
 
-/// Parses one event. The source's limit for a record, or that for a response, bounds its size.
-fn parse(event: &str) -> Result<Value, CallError> {
-    serde_json::from_str(event).map_err(|_| too_complex())
+/// Parses one event, or its payload.
+fn parse(json: impl AsRef<[u8]>) -> Result<Value, CallError> {
+    hearth_core::json::from_accepted(json.as_ref()).map_err(|_| too_complex())
 }
 
 /// Returns an event with its encoded fields replaced by the JSON that they contain: "EventBridge
@@ -61,12 +57,7 @@ pub(crate) fn decoded(event: &str, usage: &str) -> Result<Value, CallError> {
             usage.contains(&format!("$.{name}")) || usage.contains("aws.pipes.event.json");
         event[name] = match Payload::parse(&bytes) {
             Payload::Json(json) => json,
-            Payload::TooComplex if is_used && bytes.len() > DENSE_PAYLOAD_MAX_BYTES => {
-                return Err(too_complex());
-            }
-            Payload::TooComplex if is_used => {
-                serde_json::from_slice(&bytes).map_err(|_| too_complex())?
-            }
+            Payload::TooComplex if is_used => parse(&bytes)?,
             Payload::TooComplex | Payload::Text => continue,
         };
     }
@@ -80,7 +71,7 @@ pub(crate) fn decoded(event: &str, usage: &str) -> Result<Value, CallError> {
 pub(crate) fn input(
     template: Option<&str>,
     event: &str,
-    facts: &PipeVariables<'_>,
+    variables: &PipeVariables<'_>,
 ) -> Result<String, CallError> {
     let Some(template) = template.filter(|template| !template.is_empty()) else {
         return if event.starts_with('"') {
@@ -96,7 +87,7 @@ pub(crate) fn input(
         .transpose()?;
     let PipeVariables {
         pipe, settings, at, ..
-    } = facts;
+    } = variables;
     let find = |name: &str| match name {
         "aws.pipes.pipe-arn" => Some(pipe.arn.as_str().into()),
         "aws.pipes.pipe-name" => Some(pipe.name().into()),

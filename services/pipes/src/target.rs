@@ -30,11 +30,11 @@ impl OutgoingEvent {
     pub(crate) fn all(
         events: Vec<String>,
         template: Option<&str>,
-        facts: &PipeVariables<'_>,
+        variables: &PipeVariables<'_>,
     ) -> Result<Vec<Self>, CallError> {
         let mut all = Vec::new();
         for event in events {
-            let input = input(template, &event, facts)?;
+            let input = input(template, &event, variables)?;
             all.push(Self { event, input });
         }
         Ok(all)
@@ -60,15 +60,15 @@ fn invalid_parameters(error: serde_json::Error) -> CallError {
 #[derive(Default)]
 pub(crate) struct FailedEvents {
     /// Their positions in the list that was sent.
-    pub(crate) places: BTreeSet<usize>,
+    pub(crate) positions: BTreeSet<usize>,
     /// The ids that a function reported.
     pub(crate) ids: BTreeSet<String>,
 }
 
 impl From<Vec<usize>> for FailedEvents {
-    fn from(places: Vec<usize>) -> Self {
+    fn from(positions: Vec<usize>) -> Self {
         Self {
-            places: places.into_iter().collect(),
+            positions: positions.into_iter().collect(),
             ids: BTreeSet::new(),
         }
     }
@@ -116,15 +116,15 @@ pub(crate) fn check(settings: &PipeSettings) -> Result<(), Error> {
 /// input that is not JSON becomes a string. One that is too large has an array of its own.
 pub(crate) fn arrays(events: &[OutgoingEvent], max_bytes: usize) -> Vec<(Range<usize>, String)> {
     let mut arrays: Vec<(Range<usize>, String)> = Vec::new();
-    for (place, OutgoingEvent { input, .. }) in events.iter().enumerate() {
+    for (position, OutgoingEvent { input, .. }) in events.iter().enumerate() {
         let item = as_json(input);
         match arrays.last_mut() {
-            Some((places, array)) if array.len() + item.len() < max_bytes => {
+            Some((positions, array)) if array.len() + item.len() < max_bytes => {
                 array.pop();
                 array.extend([",", item.as_str(), "]"]);
-                places.end += 1;
+                positions.end += 1;
             }
-            _ => arrays.push((place..place + 1, format!("[{item}]"))),
+            _ => arrays.push((position..position + 1, format!("[{item}]"))),
         }
     }
     arrays
@@ -192,21 +192,21 @@ pub(crate) fn http(
 /// Sends events to the target of a pipe. Returns those that the target did not accept.
 pub(crate) async fn send(
     cx: &Context,
-    facts: &PipeVariables<'_>,
+    variables: &PipeVariables<'_>,
     events: &[OutgoingEvent],
 ) -> Result<FailedEvents, CallError> {
-    let arn = facts.settings.target.as_str();
+    let arn = variables.settings.target.as_str();
     if is_web(arn) {
-        return to_web(cx, facts.settings, events)
+        return to_web(cx, variables.settings, events)
             .await
             .map(FailedEvents::from);
     }
     let target = Target::new(arn);
     let kind = target.kind()?;
     if kind == TargetKind::Function {
-        return to_function(cx, facts.settings, events).await;
+        return to_function(cx, variables.settings, events).await;
     }
-    let options = events.iter().map(|sent| options(kind, facts, sent));
+    let options = events.iter().map(|sent| options(kind, variables, sent));
     let options = options.collect::<Result<Vec<_>, _>>()?;
     let messages = events
         .iter()
@@ -232,12 +232,12 @@ async fn to_web(
     let parameters = settings.target_parameters.as_ref();
     let parameters = http(parameters.and_then(|all| all.http_parameters.as_ref()))?;
     let mut failed = Vec::new();
-    for (place, event) in events.iter().enumerate() {
+    for (position, event) in events.iter().enumerate() {
         match request(cx, &settings.target, parameters.clone(), event).await {
             Ok(_) => {}
             Err(failure) if failed.len() + 1 == events.len() => return Err(failure),
             // Harmless: the event is reported as failed, so its source retries it.
-            Err(_) => failed.push(place),
+            Err(_) => failed.push(position),
         }
     }
     Ok(failed)
@@ -262,13 +262,13 @@ async fn to_function(
             .map(|(_, array)| TargetMessage::new(array))
             .collect();
         let failed = Target::new(arn).send_all(cx, &messages).await?;
-        let places = failed.into_iter().flat_map(|index| arrays[index].0.clone());
-        return Ok(places.collect::<Vec<_>>().into());
+        let positions = failed.into_iter().flat_map(|index| arrays[index].0.clone());
+        return Ok(positions.collect::<Vec<_>>().into());
     }
     let mut failed = FailedEvents::default();
-    for (places, array) in arrays(events, SYNC_REQUEST_MAX_BYTES) {
-        if !failed.ids.is_empty() || !failed.places.is_empty() {
-            failed.places.extend(places);
+    for (positions, array) in arrays(events, SYNC_REQUEST_MAX_BYTES) {
+        if !failed.ids.is_empty() || !failed.positions.is_empty() {
+            failed.positions.extend(positions);
             continue;
         }
         match invoke(cx, arn, &array).await {
@@ -276,11 +276,11 @@ async fn to_function(
             Ok(response) if !response.trim_start().starts_with('{') => {}
             Ok(response) => match reported_failures(response.as_bytes()) {
                 Some(ids) => failed.ids = ids,
-                None => failed.places.extend(places),
+                None => failed.positions.extend(positions),
             },
-            Err(failure) if places.start == 0 => return Err(failure),
+            Err(failure) if positions.start == 0 => return Err(failure),
             // Harmless: the events are reported as failed, so their source retries them.
-            Err(_) => failed.places.extend(places),
+            Err(_) => failed.positions.extend(positions),
         }
     }
     Ok(failed)
@@ -298,12 +298,16 @@ struct MessageOptions {
 /// Evaluates the target parameters for one event.
 fn options(
     kind: TargetKind,
-    facts: &PipeVariables<'_>,
+    variables: &PipeVariables<'_>,
     sent: &OutgoingEvent,
 ) -> Result<MessageOptions, CallError> {
-    let event = sent.value_for(&facts.settings.target_parameters)?;
+    let event = sent.value_for(&variables.settings.target_parameters)?;
     let value = |parameter: Option<String>| setting(parameter.as_ref(), &event);
-    let all = facts.settings.target_parameters.clone().unwrap_or_default();
+    let all = variables
+        .settings
+        .target_parameters
+        .clone()
+        .unwrap_or_default();
     let mut options = MessageOptions::default();
     match kind {
         TargetKind::Queue => {
@@ -321,16 +325,16 @@ fn options(
             let parameters = all.cloud_watch_logs_parameters.unwrap_or_default();
             options.key = parameters
                 .log_stream_name
-                .or_else(|| Some(facts.pipe.name().to_owned()));
+                .or_else(|| Some(variables.pipe.name().to_owned()));
             options.unix_ms = value(parameters.timestamp).and_then(|at| at.parse().ok());
         }
         TargetKind::Bus => {
             let parameters = all.event_bridge_event_bus_parameters.unwrap_or_default();
-            let service = Arn::parts(&facts.settings.source).service;
+            let service = Arn::parts(&variables.settings.source).service;
             let resources = parameters.resources.into_iter().flatten();
             options.envelope = BusEvent {
                 source: value(parameters.source)
-                    .unwrap_or_else(|| format!("Pipe {}", facts.pipe.name())),
+                    .unwrap_or_else(|| format!("Pipe {}", variables.pipe.name())),
                 detail_type: value(parameters.detail_type)
                     .unwrap_or_else(|| format!("Event from aws:{service}")),
                 resources: resources.filter_map(|one| value(Some(one))).collect(),

@@ -212,13 +212,13 @@ fn failed_calls_go_to_the_dead_letter_queue() {
     world.memory.advance(MINUTE_MS);
     run(world.memory.run_deliveries(world.cx.account()));
     let seen = world.seen.lock();
-    let facts = &seen[0]["MessageAttributes"];
+    let attributes = &seen[0]["MessageAttributes"];
     assert_eq!(
-        facts["ERROR_CODE"]["StringValue"],
+        attributes["ERROR_CODE"]["StringValue"],
         "ResourceNotFoundException"
     );
     assert_eq!(
-        facts["SCHEDULE_ARN"]["StringValue"],
+        attributes["SCHEDULE_ARN"]["StringValue"],
         "arn:aws:scheduler:us-east-1:123456789012:schedule/default/s"
     );
 }

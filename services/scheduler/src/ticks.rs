@@ -175,8 +175,8 @@ async fn tick(
     }
     let execution_id = id(&format!("{series} {at_ms} call"));
     let window_ms = u64::from(schedule.window_minutes.unwrap_or_default()) * 60_000;
-    let place = u64::from_str_radix(&execution_id[..8], 16).unwrap_or(0);
-    let pause = Duration::from_millis(place % window_ms.max(1));
+    let hash = u64::from_str_radix(&execution_id[..8], 16).unwrap_or(0);
+    let pause = Duration::from_millis(hash % window_ms.max(1));
     let mut target = schedule.target;
     let input = target.input.take();
     let input = input.unwrap_or_else(|| default_input(cx, name, at_ms, &execution_id));
@@ -322,7 +322,7 @@ impl TargetCall {
         };
         let target = self.target.arn.clone();
         let retries = number.saturating_sub(1).to_string();
-        let facts = [
+        let attributes = [
             ("ERROR_CODE", failure.code.clone()),
             ("ERROR_MESSAGE", failure.message.clone()),
             ("EXECUTION_ID", self.execution_id.clone()),
@@ -331,12 +331,14 @@ impl TargetCall {
             ("SCHEDULE_ARN", arn(cx, name)),
             ("TARGET_ARN", target),
         ];
-        let facts = facts.into_iter().filter(|(_, value)| !value.is_empty());
+        let attributes = attributes
+            .into_iter()
+            .filter(|(_, value)| !value.is_empty());
         let attribute = |(name, value): (&str, String)| {
             (name.to_owned(), MessageAttribute::text("String", value))
         };
         let mut message = TargetMessage::new(input);
-        message.attributes = facts.map(attribute).collect();
+        message.attributes = attributes.map(attribute).collect();
         let sent = match self.role(cx, name) {
             Ok(role) => hearth_kit::Target::new(queue).send(&role, message).await,
             Err(failure) => Err(failure),

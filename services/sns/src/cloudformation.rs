@@ -72,14 +72,14 @@ const TYPES: &[ResourceHandlers] = &[
         create: |job| Box::pin(subscription(job)),
         update: |job| {
             Box::pin(async move {
-                let place = json!({ "SubscriptionArn": job.id() });
+                let identifier = json!({ "SubscriptionArn": job.id() });
                 let mut names = SUBSCRIPTION;
                 // A nested filter policy is valid only with the scope `MessageBody`, so in that
                 // case the scope must be set before the policy.
                 if job.text("FilterPolicyScope").as_deref() == Some("MessageBody") {
                     names.reverse();
                 }
-                set_attributes(job, "SetSubscriptionAttributes", &place, &names).await?;
+                set_attributes(job, "SetSubscriptionAttributes", &identifier, &names).await?;
                 Ok(job.before.cloned().unwrap_or_default())
             })
         },
@@ -106,7 +106,7 @@ fn attributes(job: &ResourceJob<'_>, names: &[&str]) -> Value {
 async fn set_attributes(
     job: &ResourceJob<'_>,
     operation: &str,
-    place: &Value,
+    identifier: &Value,
     names: &[&str],
 ) -> Result<(), CallError> {
     // `SubscriptionRoleArn` cannot be unset, so its removal is skipped. This is harmless, because
@@ -115,7 +115,7 @@ async fn set_attributes(
         job.needs_setting(name) && !(name == "SubscriptionRoleArn" && job.is_removed(name))
     };
     for name in names.iter().filter(|name| is_due(name)) {
-        let mut input = place.clone();
+        let mut input = identifier.clone();
         input["AttributeName"] = (*name).into();
         input["AttributeValue"] = job.text(name).unwrap_or_default().into();
         job.call("sns", operation, input).await?;
@@ -159,8 +159,8 @@ async fn create_topic(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallErr
 
 async fn update_topic(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let mut updated = job.before.cloned().unwrap_or_default();
-    let place = json!({ "TopicArn": updated.id });
-    set_attributes(job, "SetTopicAttributes", &place, &TOPIC).await?;
+    let identifier = json!({ "TopicArn": updated.id });
+    set_attributes(job, "SetTopicAttributes", &identifier, &TOPIC).await?;
     if job.changed.contains("Subscription") {
         updated.handle = subscribe_all(job, &updated.id).await?;
     }

@@ -77,9 +77,9 @@ impl DeliveryRetryPolicy {
         Self::read(text, "/healthyRetryPolicy")
     }
 
-    fn read(text: &str, place: &str) -> Result<Self, String> {
+    fn read(text: &str, pointer: &str) -> Result<Self, String> {
         let policy: Value = filters::json(text).map_err(|why| format!("DeliveryPolicy: {why}"))?;
-        let retries: Self = match policy.pointer(place) {
+        let retries: Self = match policy.pointer(pointer) {
             None | Some(Value::Null) => return Ok(Self::default()),
             Some(configured) => serde_json::from_value(configured.clone())
                 .map_err(|error| format!("DeliveryPolicy: {error}"))?,

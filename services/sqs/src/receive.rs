@@ -312,13 +312,13 @@ pub(crate) async fn forward(
         payload: leased.payload.clone(),
         delay: Duration::ZERO,
     };
-    let terms = MessageOptions {
+    let options = MessageOptions {
         keep: Duration::from_millis(retention_ms.saturating_sub(age_ms)),
         group: details.group.filter(|_| address.is_fifo()),
         unique: None,
     };
     let log = cx.platform.messages();
-    log.send(message, terms).await.map_err(from_log_error)?;
+    log.send(message, options).await.map_err(from_log_error)?;
     let change = [MessageChange {
         lease: leased.message.lease_id(),
         step: MessageStep::Delete { in_time: false },

@@ -37,7 +37,7 @@ const SEQUENCE_BEGIN: u64 = 18_123_456_789_123_456_789;
 /// A message that is ready for the log.
 struct PreparedMessage {
     message: OutgoingMessage,
-    terms: MessageOptions,
+    options: MessageOptions,
     result: SendMessageBatchResultEntry,
 }
 
@@ -94,26 +94,29 @@ pub(crate) async fn send_message_batch(
     // one FIFO message group are sent sequentially. Entries for a standard queue are all sent
     // concurrently.
     let mut groups: BTreeMap<String, Vec<_>> = BTreeMap::new();
-    for (place, entry) in entries.into_iter().enumerate() {
+    for (position, entry) in entries.into_iter().enumerate() {
         let group = entry.message_group_id.clone();
         let group = group.filter(|_| address.is_fifo());
-        let (group, id) = (group.unwrap_or_else(|| place.to_string()), entry.id.clone());
+        let (group, id) = (
+            group.unwrap_or_else(|| position.to_string()),
+            entry.id.clone(),
+        );
         let ready = prepare(cx, &address, &view, entry);
-        groups.entry(group).or_default().push((place, id, ready));
+        groups.entry(group).or_default().push((position, id, ready));
     }
     let sending = groups.into_values().map(|group| async move {
         let mut results = Vec::new();
-        for (place, id, ready) in group {
+        for (position, id, ready) in group {
             let sent = match ready {
                 Ok(ready) => send(cx, ready).await,
                 Err(error) => Err(error),
             };
-            results.push((place, (id, sent)));
+            results.push((position, (id, sent)));
         }
         results
     });
     let mut results: Vec<_> = join_all(sending).await.into_iter().flatten().collect();
-    results.sort_by_key(|(place, _)| *place);
+    results.sort_by_key(|(position, _)| *position);
     let (successful, failed) = batch::split(results.into_iter().map(|(_, result)| result));
     Ok(SendMessageBatchResult { successful, failed })
 }
@@ -224,7 +227,7 @@ fn prepare(
         let parts = [&queue.id, scope.unwrap_or_default(), id].into_iter();
         unique(&parts.chain(purged.as_deref()).collect::<Vec<_>>())
     });
-    let terms = MessageOptions {
+    let options = MessageOptions {
         keep: Duration::from_secs(queue.number("MessageRetentionPeriod")),
         group: group.clone().filter(|_| address.is_fifo()),
         unique,
@@ -249,7 +252,7 @@ fn prepare(
     };
     Ok(PreparedMessage {
         message,
-        terms,
+        options,
         result,
     })
 }
@@ -329,7 +332,7 @@ async fn send(cx: &Context, ready: PreparedMessage) -> Result<SendMessageBatchRe
     let sent = cx
         .platform
         .messages()
-        .send(ready.message, ready.terms)
+        .send(ready.message, ready.options)
         .await;
     let sent = sent.map_err(from_log_error)?;
     metrics::record_sent(cx, &target, bytes);

@@ -257,9 +257,9 @@ fn a_policy_shares_the_messages_of_a_queue_but_not_the_queue() {
         ("sqs:DeleteQueue", false),
         ("sqs:SetQueueAttributes", false),
     ] {
-        for (cx, is_let) in [(&sqs.cx, true), (&other, is_shared)] {
+        for (cx, is_allowed) in [(&sqs.cx, true), (&other, is_shared)] {
             let response = run(crate::access::check_action(cx, action, &queue));
-            assert_eq!(response.is_ok(), is_let, "{action}");
+            assert_eq!(response.is_ok(), is_allowed, "{action}");
         }
     }
 }

@@ -104,10 +104,10 @@ pub(super) fn page(
 ) -> (Vec<crate::Operation>, Option<usize>) {
     let size = |one: &Operation| 512 + one.payload.as_ref().map_or(0, String::len);
     let (mut page, mut taken) = (Vec::new(), 0);
-    for (place, operation) in state.replayed().into_iter().enumerate().skip(from) {
+    for (position, operation) in state.replayed().into_iter().enumerate().skip(from) {
         taken += size(operation);
         if page.len() >= count || taken > bytes {
-            return (page, Some(place));
+            return (page, Some(position));
         }
         page.push(responses::operation(arn, operation));
     }

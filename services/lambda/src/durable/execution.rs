@@ -296,15 +296,16 @@ impl ExecutionDraft {
 
     /// Records a callback's heartbeat, if it has a heartbeat timeout.
     pub(super) fn record_heartbeat(&mut self, id: &str, now: u64) {
-        let Some(place) = self.state.index_of(id) else {
+        let Some(position) = self.state.index_of(id) else {
             return;
         };
-        if self.state.record_heartbeat(place, now) {
+        if self.state.record_heartbeat(position, now) {
             let heartbeats = &mut self.head.times.heartbeats;
             let all = &self.state.operations;
-            let is_open = |place: usize| all.get(place).is_some_and(|one| one.silent.is_some());
-            heartbeats.retain(|place, _| is_open(*place));
-            heartbeats.insert(place, now);
+            let is_open =
+                |position: usize| all.get(position).is_some_and(|one| one.silent.is_some());
+            heartbeats.retain(|position, _| is_open(*position));
+            heartbeats.insert(position, now);
         }
     }
 

@@ -56,8 +56,10 @@ fn invalid_token() -> ApiError {
 /// Returns the index encoded in a marker.
 fn parse_marker(marker: Option<&str>) -> Result<usize, ApiError> {
     let marker = marker.filter(|marker| !marker.is_empty());
-    let place = marker.map(str::parse).transpose();
-    Ok(place.map_err(|_| invalid("Invalid marker"))?.unwrap_or(0))
+    let position = marker.map(str::parse).transpose();
+    Ok(position
+        .map_err(|_| invalid("Invalid marker"))?
+        .unwrap_or(0))
 }
 
 /// Whether an update is billed as an operation. Starting a wait is billed, and so is completing a

@@ -113,7 +113,7 @@ pub(super) async fn begin(
     call: &InvokeCall,
     begin: StartParams<'_>,
 ) -> Result<String, ApiError> {
-    let terms = call.entry.durable.unwrap_or_default();
+    let config = call.entry.durable.unwrap_or_default();
     let input = String::from_utf8_lossy(&call.payload).into_owned();
     let id = cx.uuid();
     let qualifier = call.invoked_arn.strip_prefix(&call.entry.arn);
@@ -128,8 +128,8 @@ pub(super) async fn begin(
         trace_id: call.trace_id.clone(),
         input: hex::encode(sha2::Sha256::digest(&input)),
         started: cx.platform.unix_ms(),
-        timeout_s: terms.timeout_s,
-        retention_days: terms.retention_days,
+        timeout_s: config.timeout_s,
+        retention_days: config.retention_days,
         receiver: begin.receiver,
     };
     let mut draft = ExecutionDraft::begin(info, input);

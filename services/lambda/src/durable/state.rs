@@ -159,7 +159,7 @@ pub(super) struct Operation {
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {
     pub(super) operations: Vec<Operation>,
-    places: BTreeMap<String, usize>,
+    positions: BTreeMap<String, usize>,
     /// The number of journal entries that have been applied.
     pub(super) entries: u32,
     /// The size of all payloads in the journal, in bytes.
@@ -171,7 +171,7 @@ pub(super) struct State {
 impl State {
     /// Returns an operation.
     pub(super) fn find(&self, id: &str) -> Option<&Operation> {
-        self.operations.get(*self.places.get(id)?)
+        self.operations.get(*self.positions.get(id)?)
     }
 
     /// Returns the operation that represents the execution.
@@ -189,9 +189,10 @@ impl State {
         };
         let touched = self.entries;
         if let Some(about) = entry.about.clone()
-            && !self.places.contains_key(&entry.id)
+            && !self.positions.contains_key(&entry.id)
         {
-            self.places.insert(entry.id.clone(), self.operations.len());
+            self.positions
+                .insert(entry.id.clone(), self.operations.len());
             self.operations.push(started(&entry, about));
         }
         let Some(operation) = self.get(&entry.id) else {
@@ -224,13 +225,13 @@ impl State {
 
     /// Returns the index of an operation.
     pub(super) fn index_of(&self, id: &str) -> Option<usize> {
-        self.places.get(id).copied()
+        self.positions.get(id).copied()
     }
 
     /// Records a heartbeat of the callback at an index. Returns whether the callback is open and
     /// has a heartbeat timeout.
-    pub(super) fn record_heartbeat(&mut self, place: usize, at: u64) -> bool {
-        let operation = self.operations.get_mut(place);
+    pub(super) fn record_heartbeat(&mut self, position: usize, at: u64) -> bool {
+        let operation = self.operations.get_mut(position);
         let Some(operation) = operation.filter(|one| one.silent.is_some()) else {
             return false;
         };
@@ -239,7 +240,7 @@ impl State {
     }
 
     fn get(&mut self, id: &str) -> Option<&mut Operation> {
-        self.operations.get_mut(*self.places.get(id)?)
+        self.operations.get_mut(*self.positions.get(id)?)
     }
 
     /// Returns the journal entries for the operations whose timers have fired by `now`.

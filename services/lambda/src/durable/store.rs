@@ -138,8 +138,8 @@ pub(super) async fn state(cx: &Context, head: &ExecutionRecord) -> Result<State,
     for entry in journal(cx, head).await? {
         state.apply(entry);
     }
-    for (place, at) in &head.times.heartbeats {
-        state.record_heartbeat(*place, *at);
+    for (position, at) in &head.times.heartbeats {
+        state.record_heartbeat(*position, *at);
     }
     Ok(state)
 }

@@ -98,12 +98,12 @@ impl DispatchCapacity {
         }
     }
 
-    /// Returns how much capacity is free. The permits in `places` count as free, because they are
+    /// Returns how much capacity is free. The permits in `permits` count as free, because they are
     /// reserved but have no events yet.
-    fn free_capacity(&self, places: &[AttemptPermit]) -> FreeCapacity {
-        let kib = places.iter().map(|place| place.memory.num_permits());
+    fn free_capacity(&self, permits: &[AttemptPermit]) -> FreeCapacity {
+        let kib = permits.iter().map(|permit| permit.memory.num_permits());
         let memory = self.memory.available_permits() + kib.sum::<usize>();
-        let slots = self.slots.available_permits() + places.len();
+        let slots = self.slots.available_permits() + permits.len();
         FreeCapacity::from_free(slots, self.total).min(FreeCapacity::from_free(memory, MEMORY_KIB))
     }
 
@@ -119,11 +119,11 @@ impl DispatchCapacity {
         let memory = Arc::clone(&self.memory)
             .acquire_many_owned(LARGEST_KIB)
             .await;
-        let mut places = Vec::with_capacity(max);
+        let mut permits = Vec::with_capacity(max);
         let (mut slot, mut memory) = (slots.ok(), memory.ok());
         while let (Some(_slot), Some(kib)) = (slot, memory) {
-            places.push(AttemptPermit { _slot, memory: kib });
-            if places.len() == max {
+            permits.push(AttemptPermit { _slot, memory: kib });
+            if permits.len() == max {
                 break;
             }
             slot = Arc::clone(&self.slots).try_acquire_owned().ok();
@@ -131,7 +131,7 @@ impl DispatchCapacity {
                 .try_acquire_many_owned(LARGEST_KIB)
                 .ok();
         }
-        places
+        permits
     }
 
     /// Returns when an event that waits for its run slot must give up its capacity.
@@ -230,8 +230,8 @@ impl Dispatcher {
             // Reserve only a few permits while there are few events, so that an idle group does not
             // hold capacity that other groups could use.
             max = if taken.len() < max { FEW } else { BATCH };
-            for (event, place) in taken {
-                let attempt = self.attempt(event, place, &settlements, &stop, &end);
+            for (event, permit) in taken {
+                let attempt = self.attempt(event, permit, &settlements, &stop, &end);
                 attempts.spawn(attempt);
             }
         }
@@ -251,7 +251,7 @@ impl Dispatcher {
     fn attempt(
         &self,
         event: LeasedEvent,
-        place: AttemptPermit,
+        permit: AttemptPermit,
         settlements: &mpsc::Sender<MessageChange>,
         stop: &CancellationToken,
         end: &CancellationToken,
@@ -263,11 +263,11 @@ impl Dispatcher {
         let attempting = self
             .running
             .start_renewing(event.lease, events.functions.now(), time);
-        let kib = place.memory.num_permits();
+        let kib = permit.memory.num_permits();
         let share = capacity.shares.take(&event.entry.function, kib);
         async move {
             // The share is released first, so that shares never add up to more than the capacity.
-            let _place = place;
+            let _permit = permit;
             let held_share = share;
             let function = &event.entry.function;
             let clock = &events.functions.node_env.clock;
@@ -313,15 +313,15 @@ impl Dispatcher {
             return Vec::new();
         }
         let max = if run_slots.are_limited() { FEW } else { max };
-        let places = capacity.acquire_permits(max).await;
+        let permits = capacity.acquire_permits(max).await;
         let mut skip =
-            run_slots.saturated_functions(capacity.free_capacity(&places), events.functions.now());
+            run_slots.saturated_functions(capacity.free_capacity(&permits), events.functions.now());
         skip.extend(capacity.shares.blocked_functions());
         // If functions are being skipped or capacity is short, wait only briefly for events,
         // because other groups of the log may have events that need these permits.
         let is_wanted_elsewhere = !skip.is_empty() || capacity.is_short.load(Relaxed);
         let want = LeaseQuery {
-            count: u32::try_from(places.len()).unwrap_or(u32::MAX),
+            count: u32::try_from(permits.len()).unwrap_or(u32::MAX),
             lease: LEASE,
             wait: if is_wanted_elsewhere {
                 SHORT_WAIT
@@ -338,10 +338,10 @@ impl Dispatcher {
                 let taken = leased
                     .events
                     .into_iter()
-                    .zip(places)
-                    .map(|(event, mut place)| {
-                        place.shrink_to(event.payload.len());
-                        (event, place)
+                    .zip(permits)
+                    .map(|(event, mut permit)| {
+                        permit.shrink_to(event.payload.len());
+                        (event, permit)
                     });
                 taken.collect()
             }
@@ -404,11 +404,11 @@ mod tests {
     use crate::events::retry::AttemptOutcome;
 
     #[tokio::test]
-    async fn places_that_no_event_has_yet_are_free() {
+    async fn permits_without_an_event_count_as_free() {
         let capacity = DispatchCapacity::new(32);
-        let places = capacity.acquire_permits(BATCH).await;
-        assert_eq!(places.len(), 32);
-        assert_eq!(capacity.free_capacity(&places), FreeCapacity::Ample);
+        let permits = capacity.acquire_permits(BATCH).await;
+        assert_eq!(permits.len(), 32);
+        assert_eq!(capacity.free_capacity(&permits), FreeCapacity::Ample);
         assert_eq!(capacity.free_capacity(&[]), FreeCapacity::Last);
     }
 

@@ -40,13 +40,13 @@ pub fn may_call(
         (UrlAuth::AwsIam, Some(caller)) => ("AWS_IAM", Some(caller)),
         (UrlAuth::AwsIam, None) => return Ok(false),
     };
-    let mut facts = ConditionContext::default();
-    facts.add("lambda:functionurlauthtype", auth);
-    facts.add("lambda:invokedviafunctionurl", "true");
-    facts.add("lambda:functionarn", url.function.arn(rules.region));
-    facts.declare("lambda:eventsourcetoken");
-    facts.add_resource_tags("lambda", url.record.tags());
-    let context = facts.context();
+    let mut condition_keys = ConditionContext::default();
+    condition_keys.add("lambda:functionurlauthtype", auth);
+    condition_keys.add("lambda:invokedviafunctionurl", "true");
+    condition_keys.add("lambda:functionarn", url.function.arn(rules.region));
+    condition_keys.declare("lambda:eventsourcetoken");
+    condition_keys.add_resource_tags("lambda", url.record.tags());
+    let context = condition_keys.context();
     let may = |action: &str| {
         let resource = url.function.arn(rules.region);
         let Some(caller) = caller else {
@@ -87,8 +87,9 @@ fn allows_anonymous(
     context: &[(&str, &str)],
     rules: &AuthorizationInputs<'_>,
 ) -> bool {
-    let facts = ConditionContext::for_any_request(Some(rules.source), rules.region, rules.unix_ms);
-    let mut all = facts.context();
+    let condition_keys =
+        ConditionContext::for_any_request(Some(rules.source), rules.region, rules.unix_ms);
+    let mut all = condition_keys.context();
     all.extend_from_slice(context);
     let request = Request {
         callers: &[ANONYMOUS],
@@ -252,8 +253,8 @@ mod tests {
                 region: REGION,
                 unix_ms: 0,
             };
-            let is_let = authority::resource_policy_allows(&directory, &other, &access);
-            assert_eq!(is_let, expected);
+            let is_allowed = authority::resource_policy_allows(&directory, &other, &access);
+            assert_eq!(is_allowed, expected);
         }
     }
 }

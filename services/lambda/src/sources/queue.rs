@@ -156,13 +156,13 @@ impl Reader {
         let mut batches = JoinSet::new();
         loop {
             while batches.try_join_next().is_some() {}
-            let place = tokio::select! {
+            let permit = tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                place = reader.acquire_permit() => place,
+                permit = reader.acquire_permit() => permit,
             };
             let (reader, stop) = (Arc::clone(&reader), stop.clone());
-            batches.spawn(async move { reader.receive_and_run(place, &stop).await });
+            batches.spawn(async move { reader.receive_and_run(permit, &stop).await });
         }
         while batches.join_next().await.is_some() {}
         info!(queue = reader.arn, %function, node, "this gateway no longer reads a queue");
@@ -199,13 +199,13 @@ impl Reader {
     }
 
     /// Receives a batch and runs it.
-    async fn receive_and_run(&self, place: ReceivePermit, stop: &CancellationToken) {
+    async fn receive_and_run(&self, permit: ReceivePermit, stop: &CancellationToken) {
         let ReceivePermit {
             poll,
             pause,
             mut held,
             run_slot,
-        } = place;
+        } = permit;
         let (found, received) = match self.batch(stop).await {
             Ok(both) => both,
             Err(error) => {

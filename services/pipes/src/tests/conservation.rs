@@ -268,7 +268,9 @@ impl Scenario {
                 .map(|one| one.message_id.as_str())
                 .collect();
             // A batch that failed has no outcomes.
-            let outcomes = self.deliver(&event, &ids).unwrap_or_default();
+            let outcomes = self
+                .deliver(&event, &ids)
+                .unwrap_or_else(|_| RecordOutcomes::default());
             for index in (0..ids.len()).filter(|index| outcomes.is_processed(*index)) {
                 deleted.extend(numbers(ids[index]));
             }
@@ -380,13 +382,13 @@ fn check(source: &str, receiver: Receiver, workload: &Workload, failing_call: Op
     };
     let delivered = delivered.0.lock();
     let case = format!("{source} to {receiver:?}, failing call {failing_call:?}: {ledger:?}");
-    let places = [
+    let outcomes = [
         &*delivered,
         &ledger.filtered,
         &ledger.discarded,
         &ledger.pending,
     ];
-    let found: BTreeSet<usize> = places.into_iter().flatten().copied().collect();
+    let found: BTreeSet<usize> = outcomes.into_iter().flatten().copied().collect();
     assert_eq!(found, workload.numbers, "{case}");
     assert_eq!(ledger.filtered, BTreeSet::from([FILTERED]), "{case}");
     assert!(!delivered.contains(&FILTERED), "{case}");
