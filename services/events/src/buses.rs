@@ -74,7 +74,7 @@ pub(crate) async fn create_event_bus(
 ) -> Result<CreateEventBusResponse, Error> {
     let name = input.name;
     if input.event_source_name.is_some() {
-        return Err(validation("Hearth has no event sources of partners."));
+        return Err(validation("Hearth does not support partner event sources."));
     }
     if name.contains('/') {
         return Err(validation("Event bus name must not contain '/'."));

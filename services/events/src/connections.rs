@@ -154,7 +154,7 @@ fn check(kind: &str, parameters: &Value) -> Result<(), Error> {
     };
     if !parameters["ConnectivityParameters"].is_null() {
         return Err(validation(
-            "Hearth has no private connections through VPC Lattice.",
+            "Hearth does not support private connections through VPC Lattice.",
         ));
     }
     if parameters[needed].is_null() {

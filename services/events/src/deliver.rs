@@ -343,14 +343,18 @@ impl TargetDelivery<'_> {
         let bus =
             BusName::from_arn(arn).ok_or_else(|| invalid("The ARN of the bus is invalid."))?;
         if self.buses + 1 >= BUSES_MAX {
-            return Err(invalid("The event was on too many buses."));
+            return Err(invalid(
+                "The event passed through too many buses. Check the rules for a loop.",
+            ));
         }
         let sender = self.as_role()?;
         let home = bus.owner_context(self.cx);
         let policy = home.watched::<Bus>(&bus.name);
         let resource = bus_arn(&home, &bus.name);
-        let event: Event = hearth_core::json::from_accepted(self.input.as_bytes())
-            .map_err(|_| invalid("The input is no event. Other buses take whole events alone."))?;
+        let event: Event =
+            hearth_core::json::from_accepted(self.input.as_bytes()).map_err(|_| {
+                invalid("An event bus accepts only whole events. Remove the input settings.")
+            })?;
         let question = AccessQuery {
             policy: policy.as_deref().and_then(Option::as_ref),
             is_own: bus.account == *self.cx.account(),

@@ -19,7 +19,7 @@ const TARGETS_MAX: usize = 5;
 async fn check_group(cx: &Context, bus: &BusName, arn: &str) -> Result<(), Error> {
     if Arn::parts(arn).account != bus.account.as_str() || bus.account != *cx.account() {
         return Err(validation(format!(
-            "Parameter {arn} is not valid. Reason: A rule writes to log groups of its own account alone."
+            "Parameter {arn} is not valid. Reason: The log group must be in the rule's account."
         )));
     }
     let streams = format!("{}:log-stream:*", arn.trim_end_matches(":*"));
@@ -57,7 +57,7 @@ async fn check(cx: &Context, bus: &BusName, target: &Target) -> Result<(), Error
     }
     if !deliver::is_supported(target) {
         return Err(validation(format!(
-            "Parameter {arn} is not valid. Reason: Hearth brings events to functions, queues, topics, \
+            "Parameter {arn} is not valid. Reason: The supported targets are functions, queues, topics, \
              buses, API destinations, log groups, Kinesis streams, Firehose streams and APIs."
         )));
     }

@@ -35,7 +35,7 @@ fn destination(members: &Map<String, Value>, suffix: &str) -> Result<Map<String,
             Some("S3Destination" | "ExtendedS3Destination") => found = value.as_object(),
             Some(other) if is_source || other.ends_with("Destination") => {
                 let text = format!(
-                    "Hearth's Firehose delivers records that clients put to S3. It does not have {name}."
+                    "Hearth does not support {name}. Use a Direct PUT stream with an S3 destination."
                 );
                 return Err(invalid(text));
             }

@@ -152,7 +152,7 @@ fn check_management(
             ))
         }
         (_, Some(_)) => {
-            rejected("A RuntimeVersionArn is for UpdateRuntimeOn Manual alone.".to_owned())
+            rejected("RuntimeVersionArn requires UpdateRuntimeOn to be Manual.".to_owned())
         }
         (_, None) => Ok(()),
     }

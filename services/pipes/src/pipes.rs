@@ -46,7 +46,10 @@ fn is_running(desired_state: Option<&str>) -> bool {
 fn reason(source: &Mapping) -> String {
     match source.kind() {
         Ok(kind @ SourceKind::DocumentDb) => {
-            format!("Hearth reads no {}: the pipe gets no events.", kind.name())
+            format!(
+                "Hearth does not support {} as a source, so the pipe gets no events.",
+                kind.name()
+            )
         }
         // Harmless: the kind of a stored source was checked when the pipe was created.
         Ok(_) | Err(_) => "USER_INITIATED".to_owned(),
@@ -72,7 +75,7 @@ macro_rules! changed {
 fn log(sent: PipeLogConfigurationParameters) -> Result<PipeLogSettings, Error> {
     if sent.s3_log_destination.is_some() || sent.firehose_log_destination.is_some() {
         return Err(invalid(
-            "Hearth writes the log of a pipe to a log group alone.",
+            "Hearth supports only a log group as the log destination of a pipe.",
         ));
     }
     let group = sent.cloudwatch_logs_log_destination;

@@ -89,7 +89,7 @@ pub(crate) fn check_enrichment(arn: &str) -> Result<(), Error> {
         Ok(())
     } else {
         Err(invalid(format!(
-            "{arn} cannot enrich events. Hearth has functions, API destinations and APIs as enrichments."
+            "{arn} cannot enrich events. Use a function, an API destination or an API."
         )))
     }
 }
@@ -99,8 +99,8 @@ pub(crate) fn check(settings: &PipeSettings) -> Result<(), Error> {
     let arn = settings.target.as_str();
     if !is_web(arn) && Target::new(arn).kind().is_err() {
         return Err(invalid(format!(
-            "{arn} cannot be the target of a pipe. Hearth has functions, queues, topics, buses, Kinesis \
-             and Firehose streams, log groups, API destinations and APIs as targets."
+            "{arn} cannot be the target of a pipe. The supported targets are functions, queues, topics, buses, Kinesis \
+             and Firehose streams, log groups, API destinations and APIs."
         )));
     }
     let parameters = settings.target_parameters.as_ref();

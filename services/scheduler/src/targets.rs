@@ -69,7 +69,7 @@ pub(crate) fn check(cx: &Context, target: &Target) -> Result<(), String> {
         Ok(())
     } else {
         Err(format!(
-            "Hearth does not have the operation {operation} of {service}, which the target names."
+            "Hearth does not support the target's operation {operation} of {service}."
         ))
     }
 }
@@ -129,7 +129,7 @@ fn message<'a>(target: &'a Target, input: &'a str) -> Result<TargetMessage<'a>, 
         Ok(TargetKind::LogGroup) | Err(_) => {
             let service = parts.service;
             return Err(format!(
-                "Hearth does not have targets of the service {service}."
+                "Hearth does not support targets of the service {service}."
             ));
         }
     }

@@ -56,7 +56,7 @@ pub(crate) fn set_on_topic(
     let Some((_, default, _)) = known.filter(|(.., may_change)| is_new || *may_change) else {
         return Err(if name.contains("Feedback") {
             format!(
-                "AttributeName Reason: Hearth keeps no log of deliveries, which {name} asks for"
+                "AttributeName Reason: Hearth does not support delivery status logging. Remove {name}"
             )
         } else {
             "AttributeName".to_owned()

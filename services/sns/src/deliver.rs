@@ -303,7 +303,7 @@ impl SubscriberDelivery<'_> {
         };
         let mut message = TargetMessage::new(&body);
         if is_raw && notice.attributes.len() > ATTRIBUTES_MAX {
-            let text = "A queue takes at most 10 attributes of a message.";
+            let text = "A queue accepts at most 10 message attributes.";
             return Err(CallError::new("InvalidParameter", text, 400));
         }
         if is_raw {

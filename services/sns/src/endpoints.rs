@@ -13,11 +13,11 @@ use crate::model::codes;
 const UNREACHABLE: [(&str, &str); 4] = [
     (
         "application",
-        "Hearth has no way to the push services of mobile devices",
+        "Hearth does not send mobile push notifications",
     ),
-    ("email", "Hearth sends no mail"),
-    ("email-json", "Hearth sends no mail"),
-    ("sms", "Hearth sends no text messages"),
+    ("email", "Hearth does not send email"),
+    ("email-json", "Hearth does not send email"),
+    ("sms", "Hearth does not send text messages"),
 ];
 
 /// Returns the reason why messages cannot reach the receivers of a protocol.
@@ -57,7 +57,7 @@ pub(crate) fn check(
         }
         _ if is_fifo => {
             let text =
-                format!("Protocol Reason: FIFO topics deliver to queues alone, not to {protocol}");
+                format!("Protocol Reason: FIFO topics deliver only to queues, not to {protocol}");
             return Err(invalid(text));
         }
         "lambda" => owned("lambda", "Lambda endpoint ARN")?.account == subscriber.as_str(),

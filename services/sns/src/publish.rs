@@ -245,7 +245,7 @@ fn receiver(cx: &Context, input: &PublishInput) -> Result<TopicArn, Error> {
             (2..=15).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_digit())
         });
         return Err(invalid(if is_number {
-            "PhoneNumber Reason: Hearth sends no text messages".to_owned()
+            "PhoneNumber Reason: Hearth does not send text messages".to_owned()
         } else {
             format!("PhoneNumber Reason: {number} is not valid to publish to")
         }));

@@ -341,7 +341,7 @@ pub(crate) async fn device_rejection(cx: &Context, name: &str) -> Result<Error, 
         {
             return Ok(Error::new(codes::ENDPOINT_DISABLED, "Endpoint is disabled"));
         }
-        Some(_) => "Hearth has no way to the push services of mobile devices",
+        Some(_) => "Hearth does not send mobile push notifications",
     };
     Ok(invalid(format!("TargetArn Reason: {why}")))
 }

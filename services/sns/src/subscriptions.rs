@@ -277,7 +277,7 @@ pub(crate) async fn cancel(
             return Ok(());
         };
         if found.value.is_guarded && !is_signed {
-            let text = "The subscription can be deleted by a signed request alone.";
+            let text = "Deleting this subscription requires a signed request.";
             return Err(Error::new(codes::AUTHORIZATION_ERROR, text));
         }
         plan.delete(&found);

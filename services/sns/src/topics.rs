@@ -55,8 +55,7 @@ pub(crate) async fn create_topic(
         .data_protection_policy
         .is_some_and(|policy| !policy.is_empty())
     {
-        let text =
-            "DataProtectionPolicy Reason: Hearth does not look for personal data in messages";
+        let text = "DataProtectionPolicy Reason: Hearth does not support message data protection";
         return Err(invalid(text));
     }
     let name = input.name;

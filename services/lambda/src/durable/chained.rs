@@ -167,7 +167,7 @@ async fn as_role(cx: &Context, head: &ExecutionRecord) -> Result<Context, ApiErr
         if cx.platform.mirror().is_complete() {
             ApiError::access_denied("The function's role cannot be assumed by Lambda.")
         } else {
-            ApiError::service_unavailable("The function's role is not known here yet.")
+            ApiError::service_unavailable("The function's role is not loaded yet. Try again.")
         }
     })
 }

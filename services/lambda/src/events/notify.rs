@@ -64,7 +64,7 @@ struct DestinationRecords {
 /// The reason why a notification failed.
 #[derive(Debug, thiserror::Error)]
 enum NotifyError {
-    #[error("it is no queue, topic, bucket, event bus or function")]
+    #[error("it is not a queue, topic, bucket, event bus or function")]
     Unknown,
     /// The destination function is part of the recursive loop that was stopped. Its own event would
     /// be stopped too and cause the same notification again, endlessly.

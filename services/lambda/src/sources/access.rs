@@ -49,7 +49,7 @@ impl SecretReader<'_> {
         let members = hearth_core::json::from_str(&text);
         Ok(Secret {
             arn: arn.to_owned(),
-            members: members.map_err(|_| unusable("it is no JSON object".to_owned()))?,
+            members: members.map_err(|_| unusable("it is not a JSON object".to_owned()))?,
         })
     }
 }

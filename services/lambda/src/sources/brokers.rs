@@ -79,7 +79,7 @@ pub enum UnreadableSourceError {
     )]
     NotBuilt,
     /// Hearth has no reader for event sources of the named kind.
-    #[error("Hearth reads no {0}")]
+    #[error("Hearth does not support {0} as an event source")]
     NoReader(&'static str),
 }
 

@@ -149,6 +149,6 @@ fn unexpected(reply: &ControlReply) -> Error {
 }
 
 fn internal(error: &serde_json::Error) -> Error {
-    let text = format!("the position in a shard has no valid form: {error}");
+    let text = format!("the position in a shard is invalid: {error}");
     Error::new(ErrorCode::Internal, text)
 }

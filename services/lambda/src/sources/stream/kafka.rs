@@ -54,7 +54,7 @@ pub(super) enum TopicError {
     NoResponse,
     #[error("The cluster has no topic {0}, or the user may not see it.")]
     NoTopic(String),
-    #[error("Hearth does not know the login {0} of Apache Kafka.")]
+    #[error("Hearth does not support the Kafka authentication type {0}.")]
     NoLogin(String),
     #[error("The stored position {0} is not a Kafka offset. Create the mapping again.")]
     InvalidOffset(String),
@@ -389,7 +389,7 @@ struct Certificates {
 impl Certificates {
     fn read(&self) -> Result<ClientConfig, rustls::Error> {
         let unreadable = |error: rustls::pki_types::pem::Error| {
-            rustls::Error::General(format!("It has no valid PEM: {error}"))
+            rustls::Error::General(format!("It is not valid PEM: {error}"))
         };
         let certificates = |pem: &str| {
             let all = CertificateDer::pem_slice_iter(pem.as_bytes());
