@@ -16,7 +16,7 @@ use crate::preview::{self, Change, PropertyChange};
 use crate::run::new;
 use crate::stacks::{begin, check_role, check_updatable, find, new_id, operation, store_new};
 use crate::text::StoredText;
-use crate::{describe, import, invalid};
+use crate::{TRANSFORM_FAILED, describe, import, invalid};
 
 /// The number of changes per page.
 const PAGE: usize = 100;
@@ -122,7 +122,7 @@ async fn fill(
     match prepare(cx, request, Some(stack)).await {
         // On AWS the transform runs after the response, so its failure fails the change set instead
         // of the request.
-        Err(error) if error.message().starts_with("Transform ") => {
+        Err(error) if error.reason() == Some(TRANSFORM_FAILED) => {
             fail(change_set, error.message().to_owned())
         }
         Err(error) => return Err(error),
@@ -294,6 +294,17 @@ fn to_response_change(change: Change, has_values: bool) -> Shown {
     }
 }
 
+/// Parses the stored changes of a change set. One whose transform failed has no text.
+fn parse_changes(text: &str) -> Result<Vec<Change>, Error> {
+    if text.is_empty() {
+        return Ok(Vec::new());
+    }
+    // The parser's error is left out, because it may quote a property value.
+    hearth_core::json::from_accepted(text.as_bytes()).map_err(|_| {
+        Error::internal_failure("The stored changes of the change set cannot be read.")
+    })
+}
+
 pub(crate) async fn describe_change_set(
     cx: &Context,
     input: DescribeChangeSetInput,
@@ -302,16 +313,18 @@ pub(crate) async fn describe_change_set(
     let (stack, found) = find_change_set(cx, input.stack_name.as_deref(), &name).await?;
     let set = found.value;
     let changes = set.changes.load(cx, stack.unique()).await?;
-    let mut changes: Vec<Change> = hearth_core::json::from_str(&changes).unwrap_or_default();
+    let mut changes = parse_changes(&changes)?;
     let has_values = input.include_property_values == Some(true);
     changes.retain(|change| !(has_values && change.is_possible));
-    let from = input
-        .next_token
-        .as_deref()
-        .and_then(page::after)
-        .and_then(|text| text.parse().ok());
-    let from: usize = from.unwrap_or_default();
-    let next = (from + PAGE < changes.len()).then(|| page::token(&(from + PAGE).to_string()));
+    let from: usize = match input.next_token.as_deref() {
+        Some(token) => {
+            let from = page::after(token).and_then(|text| text.parse().ok());
+            from.ok_or_else(|| invalid("The NextToken is invalid."))?
+        }
+        None => 0,
+    };
+    let next = (from.saturating_add(PAGE) < changes.len())
+        .then(|| page::token(&(from + PAGE).to_string()));
     let changes = changes.into_iter().skip(from).take(PAGE);
     let changes = changes.map(|change| to_response_change(change, has_values));
     Ok(DescribeChangeSetOutput {
@@ -467,4 +480,16 @@ pub(crate) async fn list_change_sets(
         summaries: Some(summaries),
         next_token: None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn corrupt_changes_are_an_error() {
+        assert!(parse_changes("").unwrap().is_empty());
+        assert!(parse_changes("[]").unwrap().is_empty());
+        assert!(parse_changes("[{").is_err());
+    }
 }

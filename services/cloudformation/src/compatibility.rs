@@ -336,6 +336,7 @@ impl Checker<'_> {
             self.report(Verdict::Different, ARM_WARNING.to_owned());
         }
         let layers = self.literals(properties.get("Layers"));
+        // Harmless: this only adds advice. Lambda rejects an invalid layer ARN.
         for arn in layers.iter().filter_map(|arn| arn.parse::<LayerArn>().ok()) {
             let message = match public_layer::recipe(&arn) {
                 Some(_) => format!(

@@ -94,11 +94,9 @@ pub(crate) async fn prepare(
         (template, original.clone())
     };
     // Add the default values of any parameters that the transform has added to the template.
-    let created =
-        parameters::values(template.section("Parameters"), &[], &nothing).unwrap_or_default();
-    for (name, value) in created {
-        values.entry(name).or_insert(value);
-    }
+    let mut added = template.section("Parameters").clone();
+    added.retain(|name, _| !values.contains_key(name));
+    values.extend(parameters::values(&added, &[], &nothing)?);
     check(cx, stack, &template, &values)?;
     for needed in template.capabilities().0 {
         if !has(&needed) && !has("CAPABILITY_NAMED_IAM") {
@@ -196,8 +194,14 @@ async fn read_parameter(
         name: &name,
         with_decryption: false,
     };
-    let Ok(response) = cx.send(&request).await else {
-        return Ok(false);
+    let response = match cx.send(&request).await {
+        Ok(response) => response,
+        Err(failure) if failure.is_retryable() => {
+            let text = format!("The SSM parameter {name} cannot be read now. Try again.");
+            return Err(Error::service_unavailable(text).with_source(failure));
+        }
+        // Harmless: the caller rejects a parameter that is missing or that may not be read.
+        Err(_) => return Ok(false),
     };
     value.resolved = Some(response.parameter.value);
     Ok(true)

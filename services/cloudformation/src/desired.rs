@@ -75,9 +75,14 @@ impl OperationRun<'_> {
             may_exist: false,
             partial: Default::default(),
         };
-        // Ignore read errors, because a caller may be allowed to create the resource but not to
-        // read it.
-        if let Ok(Some(_)) = change.kind.actual_state(&job).await {
+        let exists = match change.kind.actual_state(&job).await {
+            Ok(state) => state.is_some(),
+            // An outage must not look as if the name were free.
+            Err(failure) if failure.status == 503 => return Err(failure),
+            // Harmless: a caller may be allowed to create the resource but not to read it.
+            Err(_) => false,
+        };
+        if exists {
             let schema = &change.kind.schema;
             let names = schema.create_only.iter().filter_map(|name| job.text(name));
             return Err(name_conflict(

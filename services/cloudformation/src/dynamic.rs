@@ -79,6 +79,7 @@ async fn replace(cx: &Context, mut text: String) -> Result<String, CallError> {
 }
 
 /// Returns the value of a reference such as `ssm:name:version`.
+// Harmless: a secret that is not JSON has no keys. The parser's error could quote it.
 async fn read(cx: &Context, reference: &str) -> Result<String, CallError> {
     let wrong = || {
         let text = format!(
@@ -119,7 +120,7 @@ async fn read(cx: &Context, reference: &str) -> Result<String, CallError> {
                 return Ok(secret);
             };
             let members: Map<String, Value> =
-                hearth_core::json::from_str(&secret).unwrap_or_default();
+                hearth_core::json::from_str(&secret).unwrap_or_else(|_| Map::new());
             let value = members.get(key).map(text);
             value.ok_or_else(|| {
                 let text = format!(

@@ -99,6 +99,7 @@ fn collect_imports(value: &Value, scope: &TemplateScope<'_>, names: &mut Vec<Str
         Value::Array(items) => items.iter().collect(),
         Value::Object(members) => match function(members) {
             Some(("Fn::ImportValue", name)) => {
+                // Harmless: a name that cannot be resolved fails the resource that uses it.
                 names.extend(resolve(name, scope).ok().flatten().as_ref().map(text));
                 vec![name]
             }

@@ -108,6 +108,16 @@ pub fn service() -> Service {
         .on(templates::validate_template)
 }
 
+/// The reason of an error that a transform caused. Clients do not see it.
+const TRANSFORM_FAILED: &str = "TransformFailed";
+/// The reason of the error for an update that changes nothing. Clients do not see it.
+const NO_UPDATES: &str = "NoUpdates";
+
+/// Returns the validation error for a transform that failed.
+fn transform_error(text: impl Into<String>) -> Error {
+    invalid(text).with_reason(TRANSFORM_FAILED)
+}
+
 /// Returns the validation error for a request or a template.
 fn invalid(text: impl Into<String>) -> Error {
     Error::new(codes::VALIDATION, text)

@@ -18,7 +18,7 @@ use crate::documents::PhysicalResource;
 use crate::functions::{OutputBudget, ResolveContext, ResolveError, resolve, text};
 use crate::parameters::Parameter;
 use crate::template::Template;
-use crate::{foreach, invalid, serverless, source};
+use crate::{foreach, invalid, serverless, source, transform_error};
 
 /// The transform of SAM.
 pub(crate) const SERVERLESS: &str = "AWS::Serverless-2016-10-31";
@@ -260,6 +260,7 @@ impl TransformRun<'_> {
     fn resolved(&self, value: &Value) -> Value {
         match resolve(value, self) {
             Ok(resolved) => resolved.unwrap_or_default(),
+            // Harmless: a value that needs resources stays as it is, and is resolved later.
             Err(_) => value.clone(),
         }
     }
@@ -304,7 +305,8 @@ impl TransformRun<'_> {
                             .to_owned(),
                     ),
                 };
-                let expanded = foreach::expand(&fragment, &items, &self.output).map_err(invalid)?;
+                let expanded =
+                    foreach::expand(&fragment, &items, &self.output).map_err(transform_error)?;
                 Ok(self.resolve_extensions(expanded))
             }
             SERVERLESS => serverless::translate(self.cx, fragment, self.values).await,
@@ -321,10 +323,13 @@ impl TransformRun<'_> {
             &source::read_url(self.cx, &location).await?,
             Dialect::CloudFormation,
         );
-        let included = included
-            .map_err(|text| invalid(format!("Transform AWS::Include failed with: {text}")))?;
+        let included = included.map_err(|text| {
+            transform_error(format!("Transform AWS::Include failed with: {text}"))
+        })?;
         if self.output.add(&included.root).is_err() {
-            return Err(invalid("Transform AWS::Include makes too large a template"));
+            return Err(transform_error(
+                "Transform AWS::Include failed with: the template is too large",
+            ));
         }
         Ok(match (fragment, included.root) {
             (Value::Object(mut members), Value::Object(included)) => {
@@ -355,7 +360,7 @@ impl TransformRun<'_> {
             "templateParameterValues": self.values,
         });
         let failed = |text: String| {
-            invalid(format!(
+            transform_error(format!(
                 "Transform {}::{name} failed with: {text}.",
                 self.cx.account()
             ))
@@ -392,7 +397,10 @@ pub(crate) async fn invoke(
         ..Invoke::new(function, &event)
     };
     let response = cx.send(&request).await?;
-    let payload: Value = hearth_core::json::from_str(&response.payload).unwrap_or_default();
+    let payload: Value = hearth_core::json::from_str(&response.payload).map_err(|_| {
+        let message = "The function's response is not JSON, or has too many values";
+        CallError::new("FunctionError", message, 400)
+    })?;
     if response.function_error.is_some() {
         let message = payload.get("errorMessage").map(text).unwrap_or_default();
         return Err(CallError::new("FunctionError", message, 400));

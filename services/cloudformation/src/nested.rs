@@ -97,7 +97,7 @@ pub(crate) async fn update(job: &ResourceJob<'_>) -> Result<PhysicalResource, Ca
     match stacks::update(job.cx, input, CleanupTiming::Deferred).await {
         // There is nothing to update, possibly because the nested stack has already rolled back by
         // itself. So accept that status too.
-        Err(error) if error.message().contains("No updates are to be performed") => {
+        Err(error) if error.reason() == Some(crate::NO_UPDATES) => {
             wait_for_outputs(job, &name, "UPDATE_ROLLBACK_COMPLETE").await
         }
         Err(error) => Err(error.into()),
@@ -183,10 +183,11 @@ pub(crate) async fn delete(job: &ResourceJob<'_>) -> Result<(), CallError> {
 /// Returns the failure of a nested stack, with the reason of the first resource that failed.
 async fn failed(cx: &Context, stack: &Stack) -> CallError {
     let (prefix, id) = (format!("{}/", stack.unique()), &stack.id);
+    // Harmless: the events only add detail to a failure that is reported anyway.
     let (events, _) = cx
         .scan::<Event>(&prefix, None, EVENTS_MAX)
         .await
-        .unwrap_or_default();
+        .unwrap_or_else(|_| (Vec::new(), false));
     let events = events.into_iter().map(|found| found.value);
     let of_operation = events.take_while(|one| one.reason.as_deref() != Some("User Initiated"));
     let first = of_operation

@@ -190,6 +190,7 @@ fn check(name: &str, kind: &str, rules: &Value, value: &str) -> Result<(), Error
         }
     }
     if let Some(pattern) = rule("AllowedPattern").and_then(Value::as_str) {
+        // Harmless: the client gets a validation error.
         let Ok(regex) = JavaRegex::whole(pattern) else {
             return rejected(format!(
                 "Parameter '{name}' has an invalid AllowedPattern: {pattern}"
@@ -201,6 +202,7 @@ fn check(name: &str, kind: &str, rules: &Value, value: &str) -> Result<(), Error
     }
     if kind.contains("Number") {
         let parsed: Result<Vec<f64>, _> = items.iter().map(|item| item.parse()).collect();
+        // Harmless: the client gets a validation error.
         let Ok(parsed) = parsed else {
             return rejected(format!("Parameter '{name}' must be a number."));
         };

@@ -60,6 +60,7 @@ pub(crate) struct PropertyChange {
 ///
 /// # Errors
 /// The controllers do not respond.
+// Harmless: values that need resources cannot be evaluated here, so their text is compared.
 pub(crate) async fn is_new(
     cx: &Context,
     stack: &Stack,

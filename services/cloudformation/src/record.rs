@@ -302,7 +302,8 @@ impl OperationRun<'_> {
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, later);
         events::document(
             self.stack.unique(),
-            now.max(last.unwrap_or_default() + events::PER_MS),
+            // Harmless: the update function always returns a value.
+            now.max(last.unwrap_or(0) + events::PER_MS),
         )
     }
 }

@@ -20,7 +20,7 @@ use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
 
 use crate::functions::text;
-use crate::{invalid, macros};
+use crate::{macros, transform_error};
 
 /// The name of the function's role, and the prefix of the function's name.
 const NAME: &str = "hearth-serverless-transform";
@@ -64,7 +64,7 @@ pub(crate) async fn translate(
     match response.get("error").map(text) {
         Some(error) => {
             let text = format!("Transform {} failed with: {error}", macros::SERVERLESS);
-            Err(invalid(text))
+            Err(transform_error(text))
         }
         None => Ok(response.get("fragment").cloned().unwrap_or_default()),
     }
@@ -75,7 +75,7 @@ fn unavailable(failure: CallError) -> Error {
         "Transform {} cannot run: {failure}. The transform needs the runtime {RUNTIME}.",
         macros::SERVERLESS
     );
-    invalid(text)
+    transform_error(text)
 }
 
 /// Returns the name of the translator function. The name depends on the function's code, so that a

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use hearth_aws_protocol::FailureCause;
 use hearth_core::ids::AccountId;
 use hearth_kit::{
     CallError, Context, DocumentType, Error, FrontendFuture, HttpFrontend, Mirror, NewDocument,
@@ -135,16 +136,21 @@ pub(crate) async fn wait(
 async fn serve(cx: &Context, request: Request<Bytes>) -> Response<Bytes> {
     let (parts, body) = request.into_parts();
     let token = parts.uri.path().rsplit('/').next().unwrap_or_default();
+    let mut response = Response::new(Bytes::new());
     let status = match hearth_core::json::from_slice::<Value>(&body) {
         _ if body.len() > RESPONSE_MAX_BYTES => StatusCode::PAYLOAD_TOO_LARGE,
         Ok(reply) if reply.is_object() => match store_response(cx, token, &reply).await {
             Ok(true) => StatusCode::OK,
             Ok(false) => StatusCode::FORBIDDEN,
-            Err(_) => StatusCode::SERVICE_UNAVAILABLE,
+            Err(error) => {
+                response
+                    .extensions_mut()
+                    .insert(FailureCause(error.log_text()));
+                StatusCode::SERVICE_UNAVAILABLE
+            }
         },
         _ => StatusCode::BAD_REQUEST,
     };
-    let mut response = Response::new(Bytes::new());
     *response.status_mut() = status;
     response
 }

@@ -6,7 +6,7 @@ use hearth_kit::cloudformation::get_s3;
 use hearth_kit::{Context, Error};
 use http::Uri;
 
-use crate::invalid;
+use crate::{invalid, transform_error};
 
 /// The template size limits: "Template body size in a request: 51,200 bytes", "in an S3 object: 1
 /// MB". AWS's error message gives the S3 limit as 1,000,000 bytes.
@@ -150,7 +150,8 @@ fn bucket_and_key(url: &str) -> Option<(String, String)> {
 /// # Errors
 /// The URL names no object, or the object cannot be read.
 pub(crate) async fn read_url(cx: &Context, url: &str) -> Result<String, Error> {
-    let wrong = |text: String| invalid(format!("Transform AWS::Include failed with: {text}"));
+    let wrong =
+        |text: String| transform_error(format!("Transform AWS::Include failed with: {text}"));
     let object = S3Url::parse(url).map_err(|error| wrong(error.to_string()))?;
     get_s3(cx, &object.path())
         .await

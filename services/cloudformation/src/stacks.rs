@@ -262,7 +262,7 @@ pub(crate) async fn update(
         && !has_transform
         && !preview::is_new(cx, &stack, &prepared).await?
     {
-        return Err(invalid("No updates are to be performed."));
+        return Err(invalid("No updates are to be performed.").with_reason(crate::NO_UPDATES));
     }
     let mut operation = operation(cx, OperationKind::Update, input.client_request_token);
     operation.disable_rollback = input.disable_rollback == Some(true);

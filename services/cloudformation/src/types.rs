@@ -180,8 +180,12 @@ async fn with_secrets(
     let Some(before) = before else {
         return Ok((dynamic::resolve(cx, retained.clone()).await?, None));
     };
-    // A secret that no longer exists must not block the deletion of the resource.
-    let old = dynamic::resolve(cx, before.clone()).await.unwrap_or(before);
+    let old = match dynamic::resolve(cx, before.clone()).await {
+        Ok(old) => old,
+        Err(failure) if failure.is_retryable() => return Err(failure),
+        // Harmless: a secret that no longer exists must not block the deletion of the resource.
+        Err(_) => before,
+    };
     let new = match request {
         "Delete" => old.clone(),
         _ => dynamic::resolve(cx, retained.clone()).await?,

@@ -140,8 +140,10 @@ async fn send_heartbeats(cx: &Context, name: &str, me: &str) {
             let owned = operation.filter(|operation| operation.owner == me);
             Ok(owned.map(|operation| operation.heartbeat += 1).is_some())
         });
-        if let Ok(None | Some(false)) = beat.await {
-            return;
+        match beat.await {
+            Ok(Some(true)) => {}
+            Ok(None | Some(false)) => return,
+            Err(error) => tracing::info!(stack = name, %error, "a heartbeat was not stored"),
         }
     }
 }
@@ -216,7 +218,9 @@ async fn phases(
     let is_forward = operation.kind != OperationKind::Delete && !operation.is_rollback;
     let outputs = match exports::outputs(run) {
         Ok(outputs) => outputs,
+        // Harmless: the update can no longer roll back, so the stack keeps its outputs.
         Err(_) if is_committed => run.stack.outputs.clone(),
+        // Harmless: a deletion or a rollback must complete even without outputs.
         Err(_) if !is_forward => Vec::new(),
         Err(text) => return fail(owner, run, vec![(String::new(), text)]).await,
     };
@@ -272,9 +276,13 @@ async fn fail(
 /// Returns the context of the role or the caller that the operation runs as.
 fn identity(owner: &Context, stack: &Stack) -> Context {
     let anonymous = || owner.in_account(owner.account());
+    // Harmless: without its role the operation has no permissions, so its steps fail.
     let mut cx = match (&stack.settings.role_arn, &stack.operation) {
         (Some(role), _) => owner
             .assume_role(role, PRINCIPAL, &stack.id)
+            .inspect_err(|error| {
+                tracing::info!(stack = %stack.id, %error, "the stack's role cannot be assumed");
+            })
             .unwrap_or_else(|_| anonymous()),
         (None, Some(operation)) => {
             let caller = Some(operation.caller.as_str()).filter(|arn| !arn.is_empty());

@@ -67,6 +67,7 @@ fn evaluate(value: &Value, scope: &TemplateScope<'_>) -> Value {
             .iter()
             .map(|(name, one)| (name.clone(), evaluate(one, scope)))
             .collect(),
+        // Harmless: a value that cannot be evaluated is null, which only masks more.
         None => resolve(value, scope).ok().flatten().unwrap_or_default(),
     }
 }
