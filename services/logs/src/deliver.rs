@@ -88,9 +88,11 @@ impl SubscriptionMessage<'_> {
     /// Returns the gzipped document.
     pub(super) fn pack(&self) -> Bytes {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
-        // Writing to memory cannot fail, and all these values serialize to JSON.
-        let _ = serde_json::to_writer(&mut encoder, self);
-        encoder.finish().unwrap_or_default().into()
+        serde_json::to_writer(&mut encoder, self).expect("a message has only strings and numbers");
+        encoder
+            .finish()
+            .expect("writing to memory cannot fail")
+            .into()
     }
 }
 

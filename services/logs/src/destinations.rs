@@ -105,6 +105,7 @@ pub(super) async fn put(
     Err(too_many_writers())
 }
 
+// Harmless: the client gets an error for a policy that is not JSON.
 pub(super) async fn put_policy(
     cx: &Context,
     input: PutDestinationPolicyRequest,
@@ -174,6 +175,7 @@ pub(super) async fn check_subscriber(
         return Ok(());
     }
     let policy = destination.policy.as_deref();
+    // Harmless: without a valid policy, other accounts are denied.
     let policy = policy.and_then(|text| hearth_core::json::from_str::<Policy>(text).ok());
     let question = AccessQuery {
         policy: policy.as_ref(),

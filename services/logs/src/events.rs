@@ -27,7 +27,8 @@ use crate::{
 /// Converts a time in a request to unsigned milliseconds. Validation against the API model has
 /// already rejected negative times.
 fn ms(time: Option<i64>) -> Option<u64> {
-    time.map(|ms| u64::try_from(ms).unwrap_or_default())
+    // Harmless: no event is older than 1970.
+    time.map(|ms| u64::try_from(ms).unwrap_or(0))
 }
 
 pub(super) async fn get(
@@ -263,6 +264,7 @@ mod tests {
                 found: Vec::new(),
                 is_complete,
                 lacks_segments: false,
+                has_failed_worker: false,
             };
             find(&listed, &"s".parse().unwrap()).unwrap_err().code()
         };

@@ -23,17 +23,18 @@ use hearth_kit::{
     BackgroundTaskFuture, Context, Counters, NewDocument, StoredDocument, WatchedDocument,
 };
 use hearth_node::blocking;
+use hearth_node::telemetry::admit_log_line;
 use hearth_proto::internal::v1 as pb;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
-use tracing::{debug, warn};
+use tracing::{info, warn};
 
 use super::deliver;
 use super::filtering::{AccountFilters, FilterMinute, FilterOutput, SubscriberBatch};
 use super::merge::LogEvent;
 use super::metric_filters::MetricFilter;
 use super::subscriptions::Subscription;
-use super::workers::{DEADLINE, LogReaders, WorkerReader, timed_out};
+use super::workers::{LogReaders, WorkerReader, with_deadline};
 use crate::codes;
 
 /// The name of the document that records which gateway reads an account's new log events.
@@ -138,7 +139,11 @@ pub(super) fn work(cx: Context) -> BackgroundTaskFuture {
                 if !is_free && polls.1 < SILENT_POLLS {
                     continue;
                 }
-                if take_over(&owner, beat, &me).await.unwrap_or(false) {
+                let result = take_over(&owner, beat, &me).await;
+                if result
+                    .inspect_err(|error| info!(%error, "a log reader did not start"))
+                    .unwrap_or(false)
+                {
                     own.insert(account);
                     running.push(Box::pin(follow(owner, me.clone())));
                 }
@@ -211,14 +216,18 @@ async fn follow(cx: Context, me: String) -> AccountId {
 async fn send_heartbeats(cx: &Context, me: &str) {
     loop {
         cx.platform.wait(BEAT_EVERY).await;
-        if let Ok(false) = change(cx, me, |reading| reading.heartbeat += 1).await {
-            return;
+        match change(cx, me, |reading| reading.heartbeat += 1).await {
+            Ok(true) => {}
+            Ok(false) => return,
+            Err(error) => info!(%error, "the heartbeat of a log reader was not stored"),
         }
     }
 }
 
 async fn read_on(cx: &Context, me: &str) {
-    let Ok(Some(found)) = cx.get::<ReaderState>(DOCUMENT).await else {
+    let found = cx.get::<ReaderState>(DOCUMENT).await;
+    let Ok(Some(found)) = found.inspect_err(|error| info!(%error, "log positions cannot be read"))
+    else {
         return;
     };
     let mut workers = found.value.workers;
@@ -229,6 +238,7 @@ async fn read_on(cx: &Context, me: &str) {
         let Some(readers) = readers else {
             // Give up ownership, so that another gateway can take over without waiting for missed
             // heartbeats.
+            // Harmless: without this write, the takeover only takes longer.
             drop(change(cx, me, |reading| reading.owner.clear()).await);
             return;
         };
@@ -249,7 +259,10 @@ async fn save_positions(cx: &Context, me: &str, workers: &BTreeMap<u64, ReadPosi
         let store = |reading: &mut ReaderState| reading.workers.clone_from(workers);
         match change(cx, me, store).await {
             Ok(is_retained) => return is_retained,
-            Err(_) => cx.platform.wait(POLL_INTERVAL).await,
+            Err(error) => {
+                info!(%error, "log positions were not stored");
+                cx.platform.wait(POLL_INTERVAL).await;
+            }
         }
     }
 }
@@ -338,7 +351,9 @@ async fn follow_worker(
     let (events, until) = match read(reader, request).await {
         Ok(read) => read,
         Err(status) => {
-            debug!(%worker, %status, "new log events are read later");
+            if let Some(suppressed) = admit_log_line("logs-follow") {
+                info!(%worker, %status, suppressed, "new log events cannot be read yet");
+            }
             return nothing;
         }
     };
@@ -356,7 +371,7 @@ async fn follow_worker(
             ..nothing
         },
         Err(error) => {
-            warn!(%worker, %error, "new log events are passed on later");
+            warn!(%worker, %error, "new log events were not forwarded, and will be retried");
             nothing
         }
     }
@@ -368,12 +383,12 @@ async fn read(
     mut reader: WorkerReader,
     request: pb::ReadNewLogEventsRequest,
 ) -> Result<(Vec<pb::TailedLogEvent>, u64), Status> {
-    let opened = tokio::time::timeout(DEADLINE, reader.client.read_new(request)).await;
-    let mut parts = opened.unwrap_or_else(|_| Err(timed_out()))?.into_inner();
+    let mut parts = with_deadline(reader.client.read_new(request))
+        .await?
+        .into_inner();
     let mut events = Vec::new();
     loop {
-        let part = tokio::time::timeout(DEADLINE, parts.message()).await;
-        let part = part.unwrap_or_else(|_| Err(timed_out()))?;
+        let part = with_deadline(parts.message()).await?;
         let part = part.ok_or_else(|| Status::aborted("it broke off"))?;
         if part.last {
             return Ok((events, part.until));

@@ -18,7 +18,7 @@ use super::errors::from_core;
 use super::groups::signed;
 use super::merge::LogEvent;
 use super::sessions::{SESSIONS_MAX, SessionSlot};
-use super::workers::{DEADLINE, WorkerReader, missing, streams_to_proto, timed_out};
+use super::workers::{WorkerReader, missing, streams_to_proto, with_deadline};
 use super::{settings, workers};
 use crate::pattern::Pattern;
 use crate::tail::{
@@ -145,6 +145,7 @@ impl TailSession {
                 return None;
             }
             tokio::select! {
+                // Harmless: this ignores the time of the tick, not an error.
                 _ = self.ticks.tick() => return Some(self.update()),
                 Some((id, tail)) = self.opening.next() => self.opened(id, tail),
                 Some((id, part)) = self.tails.next() => match part {
@@ -253,10 +254,10 @@ async fn open(
         let first = parts.message().await?;
         Ok(first.map(|_| parts))
     };
-    let opened = tokio::time::timeout(DEADLINE, opening).await;
-    match opened.unwrap_or_else(|_| Err(timed_out())) {
+    match with_deadline(opening).await {
         Ok(Some(parts)) => {
             let whole = parts.take_while(|part| std::future::ready(part.is_ok()));
+            // Harmless: a stream that fails is reopened in the next second.
             let received = whole.map(move |part| (id, part.ok()));
             let completed = stream::iter([(id, None)]);
             (id, Some(Box::pin(received.chain(completed))))

@@ -36,6 +36,7 @@ impl ManagedLogGroup {
         match put::put(&self.cx, request.clone()).await {
             Ok(_) => return Ok(()),
             // While a worker is missing, a missing stream is reported as an outage.
+            // Harmless: the second attempt returns the error if it persists.
             Err(_) => self.create().await?,
         }
         put::put(&self.cx, request).await.map(drop)

@@ -20,10 +20,9 @@ use tonic::{Code, Response, Status, Streaming};
 use tracing::warn;
 
 use super::workers::{
-    DEADLINE, LogReaders, SegmentClient, WorkerReader, missing, segments_unavailable,
-    streams_to_proto, timed_out,
+    LogReaders, SegmentClient, WorkerReader, missing, segments_unavailable, streams_to_proto,
+    with_deadline, worker_failed,
 };
-use crate::codes;
 
 /// The maximum total size of the events that are scanned for one page, in bytes, with sizes counted
 /// as for the API's limits.
@@ -88,19 +87,18 @@ struct WorkerEvents {
     buffer: VecDeque<LogEvent>,
     /// The stream of further chunks.
     parts: Option<Streaming<pb::LogEventsPart>>,
-    /// Whether the stream was interrupted, or the worker was too busy to start it. The worker's
+    /// Whether the stream was interrupted, or the worker failed to start it. The worker's
     /// remaining events are then unknown.
     is_broken: bool,
 }
 
 impl WorkerEvents {
     async fn open(mut reader: WorkerReader, request: pb::ReadLogEventsRequest) -> Self {
-        let opened = tokio::time::timeout(DEADLINE, reader.client.read(request)).await;
-        let (parts, is_broken) = match opened.unwrap_or_else(|_| Err(timed_out())) {
+        let (parts, is_broken) = match with_deadline(reader.client.read(request)).await {
             Ok(response) => (Some(response.into_inner()), false),
             Err(status) => {
                 missing(reader.id, &status);
-                (None, is_busy(&status))
+                (None, is_query_failure(&status))
             }
         };
         Self {
@@ -112,6 +110,7 @@ impl WorkerEvents {
     }
 
     /// Opens the events in segments.
+    // Harmless: `segments` logs the error, and `is_broken` fails the query.
     async fn open_segments(readers: &LogReaders, request: &pb::ReadLogEventsRequest) -> Self {
         let call = |mut client: SegmentClient| {
             let request = request.clone();
@@ -131,8 +130,7 @@ impl WorkerEvents {
         while self.buffer.is_empty()
             && let Some(parts) = &mut self.parts
         {
-            let part = tokio::time::timeout(DEADLINE, parts.message()).await;
-            match part.unwrap_or_else(|_| Err(timed_out())) {
+            match with_deadline(parts.message()).await {
                 Ok(Some(part)) => {
                     if part.incomplete {
                         log_missing(self.id, &Status::data_loss("some events cannot be read"));
@@ -165,11 +163,12 @@ fn log_missing(worker: Option<NodeId>, status: &Status) {
     }
 }
 
-/// Whether a worker's error means that it is connected but overloaded, so that a retry may succeed.
-fn is_busy(status: &Status) -> bool {
+/// Whether a worker's error means that it is connected but overloaded or failing. Its events exist,
+/// so a response without them would be wrong.
+pub(super) fn is_query_failure(status: &Status) -> bool {
     matches!(
         status.code(),
-        Code::ResourceExhausted | Code::DeadlineExceeded
+        Code::ResourceExhausted | Code::DeadlineExceeded | Code::Internal
     )
 }
 
@@ -224,9 +223,7 @@ pub(super) async fn read(
                 if broken.id.is_none() {
                     return Err(segments_unavailable());
                 }
-                let text = "A worker did not respond in full. Try again.";
-                let code = codes::SERVICE_UNAVAILABLE;
-                return Err(ApiError::new(code, text));
+                return Err(worker_failed());
             }
             sources.retain(|source| !source.buffer.is_empty());
         }
@@ -267,9 +264,14 @@ mod tests {
 
     #[test]
     fn a_busy_worker_is_not_taken_for_one_that_is_away() {
-        assert!(is_busy(&timed_out()));
-        assert!(is_busy(&Status::resource_exhausted("too many readers")));
-        assert!(!is_busy(&Status::unavailable("no connection")));
+        assert!(is_query_failure(&Status::deadline_exceeded(
+            "no response in time"
+        )));
+        assert!(is_query_failure(&Status::resource_exhausted(
+            "too many readers"
+        )));
+        assert!(is_query_failure(&Status::internal("the disk failed")));
+        assert!(!is_query_failure(&Status::unavailable("no connection")));
     }
 
     #[test]

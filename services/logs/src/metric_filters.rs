@@ -53,6 +53,7 @@ impl WatchedDocument for MetricFilter {
         let filter = found.value;
         MetricFilterView {
             since_ms: filter.created_ms,
+            // Harmless: a filter is stored only if it compiles.
             counter: CompiledMetricFilter::new(&filter.pattern, &filter.transformation).ok(),
         }
     }

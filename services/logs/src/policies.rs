@@ -43,6 +43,7 @@ fn to_output(name: String, policy: Policy) -> ResourcePolicy {
     }
 }
 
+// Harmless: the client gets an error for a policy that is not JSON.
 pub(super) async fn put(
     cx: &Context,
     input: PutResourcePolicyRequest,

@@ -248,7 +248,8 @@ pub(super) async fn put(
     let stream = input.log_stream_name;
     let stream: StreamName = stream.parse().map_err(from_core)?;
     let event = |event: InputLogEvent| {
-        let at = u64::try_from(event.timestamp).unwrap_or_default();
+        // Harmless: an event before 1970 is rejected as too old.
+        let at = u64::try_from(event.timestamp).unwrap_or(0);
         (at, event.message)
     };
     let events = input.log_events.into_iter();
@@ -262,6 +263,7 @@ pub(super) async fn put(
         }
         // Record the stream, so that the next request need not ask the workers whether it exists. A
         // failure is ignored, because a group at its stream limit has no room for the document.
+        // Harmless: without the document, the next request asks the workers again.
         let _ = record_stream(cx, &group, &stream).await;
     }
     let now_ms = cx.platform.unix_ms();

@@ -147,7 +147,8 @@ pub(super) async fn start(
     {
         return Err(invalid("Hearth has the query language CWLI alone."));
     }
-    let ms = |seconds: i64| u64::try_from(seconds).unwrap_or_default();
+    // Harmless: no event is older than 1970.
+    let ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0);
     let (from_s, to_s) = (ms(input.start_time), ms(input.end_time));
     if from_s > to_s {
         return Err(invalid("The start time must not be after the end time."));
@@ -191,6 +192,7 @@ fn no_query() -> ApiError {
 }
 
 /// Whether a client has stopped a query, possibly through another gateway.
+// Harmless: after a failed read the query continues, and checks again later.
 pub(super) async fn is_stopped(cx: &Context, id: &str) -> bool {
     let known = cx.get::<StoredQuery>(id).await;
     known.is_ok_and(|known| known.is_none_or(|one| one.value.status == QueryState::Cancelled))

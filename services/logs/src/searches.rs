@@ -284,6 +284,7 @@ async fn read(
         match workers(cx).read(&selection).await {
             Ok(found) => return Ok(found.events),
             Err(error) if attempt == ATTEMPTS => return Err(error),
+            // Harmless: the last attempt returns its error.
             Err(_) => cx.platform.wait(PAUSE).await,
         }
         attempt += 1;

@@ -105,6 +105,7 @@ pub(super) async fn check_loop(
     let owner = cx.service_linked("logs.amazonaws.com", actions, "*");
     // A failed lookup is ignored here, because the subscription's test message reports a missing
     // function.
+    // Harmless: the default name of the function's log group is checked instead.
     let function = owner.send(&request).await.ok();
     let own = function.and_then(|function| function.logging_config?.log_group);
     let name = target.name().split(':').next().unwrap_or_default();

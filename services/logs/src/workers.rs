@@ -1,8 +1,8 @@
 //! Requests for function logs on the workers. Each worker has the logs of its own invocations, so
 //! all connected workers are queried, each with a deadline. A controller is queried too, for the
-//! segments that workers have uploaded. If a worker does not respond, only its newest events are
-//! missing from the response, and this gateway logs that. If the segments cannot be read, a query
-//! fails.
+//! segments that workers have uploaded. If a worker is unreachable, only its newest events are
+//! missing from the response, and this gateway logs that. If a connected worker fails, or the
+//! segments cannot be read, a query fails.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -80,6 +80,8 @@ pub(super) struct WorkerListing<T> {
     pub(super) is_complete: bool,
     /// Whether the segments could not be read.
     pub(super) lacks_segments: bool,
+    /// Whether a connected worker failed to return its list.
+    pub(super) has_failed_worker: bool,
 }
 
 impl<T> WorkerListing<T> {
@@ -88,6 +90,9 @@ impl<T> WorkerListing<T> {
         if self.lacks_segments {
             return Err(segments_unavailable());
         }
+        if self.has_failed_worker {
+            return Err(worker_failed());
+        }
         Ok(self.found)
     }
 
@@ -95,6 +100,7 @@ impl<T> WorkerListing<T> {
         self.found.extend(other.found);
         self.is_complete &= other.is_complete;
         self.lacks_segments |= other.lacks_segments;
+        self.has_failed_worker |= other.has_failed_worker;
     }
 
     fn map<U>(self, read: impl FnMut(T) -> Option<U>) -> WorkerListing<U> {
@@ -102,6 +108,7 @@ impl<T> WorkerListing<T> {
             found: self.found.into_iter().filter_map(read).collect(),
             is_complete: self.is_complete,
             lacks_segments: self.lacks_segments,
+            has_failed_worker: self.has_failed_worker,
         }
     }
 }
@@ -340,10 +347,12 @@ impl LogReaders {
         };
         let stored = self.segments(call).await;
         let has_responded = stored.is_ok();
-        let found = stored.unwrap_or_default();
+        // Harmless: `segments` logs the error, and `lacks_segments` fails the listing.
+        let found = stored.unwrap_or_else(|_| Vec::new());
         WorkerListing {
             is_complete: has_responded && found.len() < LIST_MAX,
             lacks_segments: !has_responded,
+            has_failed_worker: false,
             found,
         }
     }
@@ -362,11 +371,13 @@ impl LogReaders {
             .map(|reader| list_of(reader.id, query(reader.client), entries));
         let lists = join_all(lists).await;
         let is_complete = !is_missed && lists.iter().all(|list| list.is_complete);
+        let has_failed_worker = lists.iter().any(|list| list.has_failed_worker);
         let found = lists.into_iter().flat_map(|list| list.found).collect();
         WorkerListing {
             found,
             is_complete,
             lacks_segments: false,
+            has_failed_worker,
         }
     }
 
@@ -447,23 +458,30 @@ async fn list_of<P, T>(
 ) -> WorkerListing<T> {
     let mut all = Vec::new();
     let listing = collect(request, entries, &mut all);
-    let listed = tokio::time::timeout(DEADLINE, listing).await;
-    let listed = listed.unwrap_or_else(|_| Err(timed_out()));
+    let listed = with_deadline(listing).await;
     if let Err(status) = &listed {
         missing(worker, status);
     }
     WorkerListing {
         is_complete: listed.is_ok() && all.len() < LIST_MAX,
         lacks_segments: false,
+        has_failed_worker: listed.as_ref().is_err_and(merge::is_query_failure),
         found: all,
     }
 }
 
 async fn delete_at(mut reader: WorkerReader, request: pb::DeleteLogGroupRequest) {
-    let deleted = tokio::time::timeout(DEADLINE, reader.client.delete_group(request)).await;
-    if let Err(status) = deleted.unwrap_or_else(|_| Err(timed_out())) {
+    if let Err(status) = with_deadline(reader.client.delete_group(request)).await {
         missing(reader.id, &status);
     }
+}
+
+/// Returns the error for a query that a connected worker did not complete.
+pub(super) fn worker_failed() -> ApiError {
+    ApiError::new(
+        codes::SERVICE_UNAVAILABLE,
+        "A worker did not respond in full. Try again.",
+    )
 }
 
 /// Returns the error for a query whose records in the blob store cannot be read.
@@ -473,9 +491,11 @@ pub fn segments_unavailable() -> ApiError {
     )
 }
 
-/// Returns the error for a response that timed out.
-pub(super) fn timed_out() -> Status {
-    Status::deadline_exceeded("no response in time")
+/// Waits for a worker's response for at most [`DEADLINE`].
+pub(super) async fn with_deadline<T>(
+    response: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    hearth_node::grpc::with_deadline(response, DEADLINE).await
 }
 
 /// Logs that a worker's data is missing from a response.

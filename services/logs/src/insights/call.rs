@@ -142,6 +142,7 @@ static FUNCTIONS: &[QueryFunction] = &[
         1,
         |args| match hearth_core::json::from_str::<Json>(&args[0].formatted()) {
             Ok(json) => Value::from_json(&json).into_owned(),
+            // Harmless: the query language defines invalid JSON as a missing value.
             Err(_) => Value::Missing,
         },
     ),

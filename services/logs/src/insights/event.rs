@@ -92,6 +92,7 @@ impl QueryRow {
             let Value::Text(text) = self.fields.get(field)? else {
                 return None;
             };
+            // Harmless: a field that is not JSON has no members.
             let json: Json = hearth_core::json::from_str(text).ok()?;
             member(&json, path).map(Value::into_owned)
         });

@@ -255,6 +255,7 @@ impl<'a> QueryReader<'a> {
                 self.take(word.len());
                 Ok(count)
             }
+            // Harmless: the client gets a syntax error.
             Err(_) => self.fault("expected a whole number"),
         }
     }

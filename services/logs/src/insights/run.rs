@@ -216,6 +216,7 @@ impl Query {
     /// them can.
     fn needed_after(&self, command: &Command) -> Option<usize> {
         let mut after = self.commands.iter();
+        // Harmless: this only advances the iterator past the command.
         let _ = after.find(|one| std::ptr::eq(*one, command));
         let mut needed = after.map(|one| match one {
             Command::Fields(_) | Command::Parse(_) => Some(RESULTS_MAX),

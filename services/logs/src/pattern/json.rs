@@ -47,6 +47,7 @@ impl JsonPattern {
         if !line.trim_start().starts_with(['{', '[']) {
             return false;
         }
+        // Harmless: a line that is not JSON does not match.
         let Ok(root) = hearth_core::json::from_accepted::<Value>(line.as_bytes()) else {
             return false;
         };
@@ -63,8 +64,8 @@ impl JsonPattern {
 
     /// Returns the values that the selectors pick, as strings.
     pub(super) fn extract(line: &str, references: &[&str]) -> Vec<Option<String>> {
-        // A line that is not JSON has no values.
-        let root: Value = hearth_core::json::from_accepted(line.as_bytes()).unwrap_or_default();
+        // Harmless: a line that is not JSON has no values.
+        let root: Value = hearth_core::json::from_accepted(line.as_bytes()).unwrap_or(Value::Null);
         let selected = references
             .iter()
             .map(|text| Selector::read(text)?.text(&root));
