@@ -45,7 +45,8 @@ impl EndpointResponse {
     /// Builds a response from a function's payload. If the function failed, its error is the text
     /// that selection patterns are matched against.
     pub fn from_function_payload(payload: Bytes) -> Self {
-        let response: Value = hearth_core::json::from_slice(&payload).unwrap_or_default();
+        // Harmless: a payload that is not JSON has no error message, and is forwarded as it is.
+        let response: Value = hearth_core::json::from_slice(&payload).unwrap_or(Value::Null);
         let error = response["errorMessage"].as_str().unwrap_or_default();
         Self {
             selected_by: Some(error.to_owned()),
@@ -63,6 +64,7 @@ impl EndpointResponse {
             Ok(read) => read["statusCode"]
                 .as_u64()
                 .and_then(|status| u16::try_from(status).ok()),
+            // Harmless: a template that is not JSON is searched as text.
             Err(_) => {
                 let (_, rest) = text.split_once("statusCode")?;
                 let is_between = |c: char| c.is_whitespace() || "\"':".contains(c);

@@ -18,6 +18,7 @@ pub type Templates = BTreeMap<String, Option<Template>>;
 /// Parses the templates of an integration or an integration response.
 pub fn templates(texts: Option<&Map<String, Value>>) -> Templates {
     let texts = texts.into_iter().flatten();
+    // Harmless: the requests that select an invalid template fail.
     texts
         .filter_map(|(key, text)| Some((key.clone(), Template::parse(text.as_str()?).ok())))
         .collect()

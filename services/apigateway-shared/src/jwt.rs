@@ -107,6 +107,7 @@ pub async fn check(
     let id = header.kid.as_deref().unwrap_or_default();
     let keys = keys(cx, cache, requirements.issuer, id).await;
     let keys = keys.ok_or(TokenRejection::Invalid("the issuer's keys cannot be read"))?;
+    // Harmless: a token whose key is unusable is rejected below.
     let key = keys
         .find(id)
         .and_then(|key| DecodingKey::from_jwk(key).ok());
@@ -126,6 +127,7 @@ pub async fn check(
 /// Returns a token's issuer without validating the token.
 pub fn issuer(token: &str) -> Option<String> {
     let payload = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+    // Harmless: a malformed token has no issuer, so the caller rejects it.
     let claims: Value = hearth_core::json::from_slice(&payload).ok()?;
     claims.get("iss")?.as_str().map(str::to_owned)
 }
@@ -158,10 +160,18 @@ async fn keys(cx: &Context, cache: &IssuerKeyCache, issuer: &str, id: &str) -> O
     );
     let read = async {
         let discovery = read(cx, &discovery).await?;
-        let place = discovery.get("jwks_uri")?.as_str()?;
-        serde_json::from_value::<JwkSet>(read(cx, place).await?).ok()
+        let url = discovery["jwks_uri"].as_str();
+        let url = url.ok_or_else(|| "the discovery document has no jwks_uri".to_owned())?;
+        serde_json::from_value::<JwkSet>(read(cx, url).await?)
+            .map_err(|_| "the key set is invalid".to_owned())
     };
-    let read = read.await.map(Arc::new);
+    let read = read
+        .await
+        .inspect_err(
+            |cause| tracing::info!(issuer, %cause, "the keys of a JWT issuer cannot be read"),
+        )
+        .ok()
+        .map(Arc::new);
     // Read the clock again, because a failed fetch may have taken a long time.
     let tried_ms = cx.platform.unix_ms();
     let new = match read {
@@ -181,17 +191,19 @@ async fn keys(cx: &Context, cache: &IssuerKeyCache, issuer: &str, id: &str) -> O
     new.keys
 }
 
-async fn read(cx: &Context, uri: &str) -> Option<Value> {
+/// Fetches a JSON document. The error is the cause, for the log.
+async fn read(cx: &Context, uri: &str) -> Result<Value, String> {
     let request = Request::get(uri).header("accept", "application/json");
-    let response = cx
-        .platform
-        .fetch(cx.account(), request.body(Bytes::new()).ok()?)
-        .await
-        .ok()?;
-    let is_read = response.status().is_success();
+    let request = request
+        .body(Bytes::new())
+        .map_err(|error| error.to_string())?;
+    let response = cx.platform.fetch(cx.account(), request).await;
+    let response = response.map_err(|error| error.to_string())?;
+    if !response.status().is_success() {
+        return Err(format!("the response has the status {}", response.status()));
+    }
     hearth_core::json::from_slice(response.body())
-        .ok()
-        .filter(|_| is_read)
+        .map_err(|_| "the response is not JSON".to_owned())
 }
 
 /// Returns the values of a claim that is a string or a list. Scopes are separated by spaces.

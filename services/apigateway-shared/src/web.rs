@@ -43,6 +43,7 @@ pub async fn send_http_request(
 }
 
 /// Adds the headers of API Gateway itself.
+// Harmless: API ids are alphanumeric, so both header values are valid.
 fn add_gateway_headers(api: &str, trace: Option<&HeaderValue>, headers: &mut HeaderMap) {
     let json = HeaderValue::from_static("application/json");
     headers.entry(ACCEPT).or_insert(json);

@@ -351,9 +351,10 @@ pub(crate) async fn delete_integration_response(
 ) -> Result<(), Error> {
     let (resource, name) = (input.resource_id.as_str(), input.http_method.as_str());
     change(cx, &input.rest_api_id, no_resource, |api| {
+        let has_resource = api.definition.resources.contains_key(resource);
         let found = method_mut(&mut api.definition, resource, name);
         let method = found.map_err(|error| {
-            if error.message().contains("Method") {
+            if has_resource {
                 no_integration()
             } else {
                 error

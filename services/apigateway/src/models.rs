@@ -59,6 +59,7 @@ fn check_schema(schema: &str) -> Result<(), Error> {
     let read = hearth_core::json::from_str::<Value>(schema);
     let is_empty = match &read {
         Ok(schema) => !schema.is_object(),
+        // Harmless: an empty schema is handled below.
         Err(_) if schema.trim().is_empty() => true,
         Err(_) => {
             return Err(bad_request(

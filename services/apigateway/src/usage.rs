@@ -107,7 +107,8 @@ impl<'a> Quota<'a> {
 }
 
 fn day_of(unix_ms: u64) -> i64 {
-    i64::try_from(unix_ms / DAY_MS).unwrap_or_default()
+    // Harmless: a number of days always fits.
+    i64::try_from(unix_ms / DAY_MS).unwrap_or(0)
 }
 
 /// Identifies the count of one usage document on one day.

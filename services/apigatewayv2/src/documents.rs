@@ -158,9 +158,7 @@ impl TryFrom<String> for Definition {
 
 impl From<Definition> for String {
     fn from(definition: Definition) -> Self {
-        let json = serde_json::to_vec(&definition.0).unwrap_or_default();
-        // Compression in memory does not fail.
-        STANDARD.encode(deflate(&json).unwrap_or_default())
+        STANDARD.encode(deflate(&definition.to_json()).expect("compression in memory cannot fail"))
     }
 }
 
@@ -196,8 +194,11 @@ impl Definition {
     /// Whether the definition's JSON is below `DEFINITION_MAX_BYTES`. A larger one could be stored,
     /// but not read back.
     pub(crate) fn fits(&self) -> bool {
-        let json = serde_json::to_vec(&self.0).unwrap_or_default();
-        u64::try_from(json.len()).is_ok_and(|bytes| bytes < DEFINITION_MAX_BYTES)
+        u64::try_from(self.to_json().len()).is_ok_and(|bytes| bytes < DEFINITION_MAX_BYTES)
+    }
+
+    fn to_json(&self) -> Vec<u8> {
+        serde_json::to_vec(&self.0).expect("all keys of a definition are strings")
     }
 }
 

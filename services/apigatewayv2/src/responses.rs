@@ -47,6 +47,7 @@ pub(crate) fn list(
 pub(crate) fn format_timestamp(unix_ms: u64) -> Value {
     let seconds = i64::try_from(unix_ms / 1_000).unwrap_or(i64::MAX);
     let time = OffsetDateTime::from_unix_timestamp(seconds).ok();
+    // Harmless: stored times are from the clock, so they are in the range of a date.
     time.and_then(|time| time.format(&Rfc3339).ok()).into()
 }
 

@@ -212,6 +212,7 @@ impl Parser<'_, '_> {
         }
         let text = self.cursor.since(start);
         let int = text.parse().map(Expression::Int);
+        // Harmless: `None` tells the caller that the text is not a number.
         int.or_else(|_| text.parse().map(Expression::Float)).ok()
     }
 

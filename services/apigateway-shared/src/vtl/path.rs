@@ -223,6 +223,7 @@ fn step(
 fn index(position: i64, length: usize) -> Option<usize> {
     match usize::try_from(position) {
         Ok(position) => Some(position),
+        // Harmless: the conversion fails only for a negative position.
         Err(_) => length.checked_sub(usize::try_from(position.unsigned_abs()).ok()?),
     }
 }

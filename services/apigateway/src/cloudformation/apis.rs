@@ -258,6 +258,7 @@ async fn of_handle(job: &ResourceJob<'_>, operation: &str) -> Result<(), CallErr
 async fn rest_api(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let body = job.body().await?;
     let title = || {
+        // Harmless: the title is only a default name, and the import checks the body.
         let body: Option<Value> = body
             .as_ref()
             .and_then(|body| hearth_core::json::from_str(body).ok());

@@ -135,6 +135,7 @@ async fn read_stage(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     )
 }
 
+// Harmless: a policy that is not escaped is compared as it is.
 async fn read_api(job: &ResourceJob<'_>) -> Result<Value, CallError> {
     let api = job
         .fetch(SERVICE, "GetRestApi", json!({ "RestApiId": job.id() }), "")

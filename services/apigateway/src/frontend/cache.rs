@@ -131,6 +131,7 @@ fn key(exchange: &Exchange<'_>, route: &Route) -> String {
     };
     let mapping_input = exchange.mapping_input(&route.parameters, &exchange.context);
     let parameters = route.method.integration.cache_keys.iter();
+    // Harmless: only a mapping of the body can fail, and the key has the body's digest.
     let parameters: Vec<_> = parameters
         .map(|mapping| mapping.values(&mapping_input).ok())
         .collect();

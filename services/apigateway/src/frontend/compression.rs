@@ -21,7 +21,8 @@ const GROWTH_MAX_BYTES: usize = 3 << 20;
 
 /// Whether a `Content-Encoding` header value names a compression format.
 pub(super) fn is_compressed(value: &HeaderValue) -> bool {
-    let mut codings = value.to_str().unwrap_or_default().split(',');
+    // Harmless: a value that is not ASCII names no known coding.
+    let mut codings = value.to_str().unwrap_or("").split(',');
     codings.any(|coding| KNOWN_CODINGS.contains(&&*coding.trim().to_ascii_lowercase()))
 }
 

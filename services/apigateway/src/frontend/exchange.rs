@@ -82,6 +82,7 @@ impl<'a> Exchange<'a> {
         for name in DROPPED {
             headers.remove(name);
         }
+        // Harmless: the host is from the request's own header or URL, so it is valid.
         if let Ok(host) = HeaderValue::from_str(&address.host) {
             headers.insert(http::header::HOST, host);
         }
@@ -226,6 +227,7 @@ fn add_forwarded_headers(cx: &Context, address: &RequestTarget, headers: &mut He
         .and_then(|value| value.to_str().ok());
     let clients = before.map(str::to_owned).into_iter().chain(source);
     let clients = clients.collect::<Vec<_>>().join(", ");
+    // Harmless: the list joins a valid header value and an IP address.
     if let Ok(value) = HeaderValue::from_str(&clients) {
         headers.insert("x-forwarded-for", value);
     }

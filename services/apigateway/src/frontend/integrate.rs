@@ -170,6 +170,7 @@ pub(super) fn set(headers: &mut HeaderMap, mapping: &Mapping, values: Vec<String
         return;
     };
     headers.remove(&name);
+    // Harmless: a value with control characters is omitted, to prevent header injection.
     let values = values
         .into_iter()
         .filter_map(|value| HeaderValue::try_from(value).ok());

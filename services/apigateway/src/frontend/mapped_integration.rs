@@ -98,6 +98,7 @@ async fn server(
 }
 
 /// Converts an endpoint's response to the client response of a proxy integration.
+// Harmless: a header that cannot be remapped must not reach the client.
 fn proxy_response(received: EndpointResponse) -> Result<Response<Bytes>, GatewayRejection> {
     let mut response = Response::new(received.body);
     let status = StatusCode::from_u16(received.status)
@@ -279,6 +280,7 @@ fn request(
     Ok((sent, overrides))
 }
 
+// Harmless: invalid names and values are omitted, to prevent header injection.
 fn override_headers(headers: &mut HeaderMap, values: Vec<(String, Vec<String>)>) {
     for (name, values) in values {
         let Ok(name) = remapped_header_name(&name) else {
@@ -342,6 +344,7 @@ fn respond(
         let rendered = render(exchange, route, template, text, Some(&overrides))?;
         body = rendered.text.into();
         overrides = Cow::Owned(rendered.overrides);
+        // Harmless: a template key that is not a valid header value leaves the default type.
         if let Ok(kind) = HeaderValue::from_str(kind) {
             headers.insert(CONTENT_TYPE, kind);
         }

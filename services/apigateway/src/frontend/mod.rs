@@ -248,7 +248,9 @@ fn program(cx: &Context, api: &str, deployment: &str) -> Option<Arc<CompiledApi>
     }
     let build = || {
         let texts = parts.iter().map(|(_, view)| view.part.text.as_str());
-        let snapshot = unpack::<Snapshot>(texts).ok()?;
+        let snapshot = unpack::<Snapshot>(texts)
+            .inspect_err(|error| tracing::warn!(%prefix, %error, "a deployment cannot be read"))
+            .ok()?;
         Some(Arc::new(CompiledApi::new(snapshot)))
     };
     first.program.get_or_init(build).clone()

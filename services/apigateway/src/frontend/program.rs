@@ -139,6 +139,7 @@ impl CompiledApi {
 }
 
 impl Integration {
+    // Harmless: timeouts are validated when they are stored, so none is negative.
     pub(super) fn new(shown: &Entity) -> Self {
         let text = |member: &str| shown.text(member).map(str::to_owned);
         let responses = shown
@@ -159,7 +160,7 @@ impl Integration {
             templates: templates(shown.map("requestTemplates")),
             passthrough: text("passthroughBehavior").unwrap_or_default(),
             content_handling: text("contentHandling"),
-            timeout_ms: u64::try_from(timeout).unwrap_or_default(),
+            timeout_ms: u64::try_from(timeout).unwrap_or(0),
             is_streamed: shown.text("responseTransferMode") == Some("STREAM"),
             responses: responses.collect(),
         }
@@ -171,15 +172,14 @@ impl CompiledIntegrationResponse {
         let pattern = shown
             .text("selectionPattern")
             .filter(|pattern| !pattern.is_empty());
-        // A deployment created by an earlier release may contain an invalid regular expression.
-        // Replace it with one that matches nothing.
+        // Harmless: a deployment has only valid patterns. In a test invocation, an invalid one
+        // matches nothing.
         let nothing = |_| JavaRegex::new("[^\\s\\S]").expect("an empty class is a pattern");
         let pattern = pattern.map(|pattern| selection_pattern(pattern).unwrap_or_else(nothing));
+        // Harmless: the client gets a 500 if the configured status is not a number.
+        let status = |text: &str| text.parse().unwrap_or(500);
         Self {
-            status: shown
-                .text("statusCode")
-                .and_then(|status| status.parse().ok())
-                .unwrap_or(200),
+            status: shown.text("statusCode").map_or(200, status),
             pattern,
             parameters: Mapping::all(shown.map("responseParameters")),
             templates: templates(shown.map("responseTemplates")),

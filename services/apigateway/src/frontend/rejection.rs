@@ -138,6 +138,7 @@ impl GatewayRejection {
     }
 
     /// Builds the response according to the API's gateway responses.
+    // Harmless: the request stays rejected. An invalid status or mapping makes it a 500.
     pub(super) fn response(&self, exchange: &Exchange<'_>) -> Response<Bytes> {
         let responses = &exchange.program.responses;
         let configured = responses

@@ -22,6 +22,7 @@ impl ModelValidators {
     /// Reads the models of an API.
     pub(super) fn new(models: &BTreeMap<String, Entity>) -> Self {
         let read = models.iter().filter_map(|(name, model)| {
+            // Harmless: a model is stored only if its schema is JSON.
             let mut schema: Value = hearth_core::json::from_str(model.text("schema")?).ok()?;
             rewrite_refs(name, &mut schema);
             Some((name.clone(), schema))
@@ -52,6 +53,7 @@ impl ModelValidators {
             .as_ref()
     }
 
+    // Harmless: a deployment is rejected if one of its models does not compile.
     fn compile(&self, model: &str) -> Option<(Schema, Validator)> {
         let root = serde_json::json!({
             "allOf": [{ "$ref": format!("#/definitions/{model}") }],

@@ -30,7 +30,8 @@ impl Default for StageSamplers {
 fn sample(cx: &Context, address: &RequestTarget) -> bool {
     let samplers = &cx.part::<StageSamplers>().0;
     let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((&address.api, &address.stage));
-    let index = usize::try_from(hash % samplers.len() as u64).unwrap_or_default();
+    // Harmless: the remainder is less than a `usize` length.
+    let index = usize::try_from(hash % samplers.len() as u64).unwrap_or(0);
     let mut chance = [0; 8];
     cx.platform.fill_random(&mut chance);
     samplers[index].sample(cx.platform.unix_ms(), u64::from_le_bytes(chance))
@@ -54,6 +55,7 @@ pub(super) fn start(
 /// Gives the integration and the access log the segment's trace.
 pub(super) fn propagate(segment: &ServiceSegment, exchange: &mut Exchange<'_>) {
     exchange.context["xrayTraceId"] = segment.trace_id().into();
+    // Harmless: the gateway builds the trace header from ASCII.
     if let Ok(header) = HeaderValue::from_str(&segment.cx.request.trace_id) {
         exchange.headers.insert(HEADER, header);
     }

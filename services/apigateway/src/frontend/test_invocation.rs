@@ -64,6 +64,7 @@ pub(crate) async fn test_invoke_method(
     let request = Request::builder()
         .method(name.as_str())
         .uri(percent_encode_path(&path));
+    // Harmless: the next line rejects an invalid path.
     let request = request.body(()).ok().filter(|_| !has_dot_segment(bare));
     let mut request = request.ok_or_else(|| bad_request("Invalid path specified"))?;
     *request.headers_mut() = headers(cx, input.headers, input.multi_value_headers);
@@ -98,6 +99,7 @@ pub(crate) async fn test_invoke_method(
     Ok(output(&response, log, latency))
 }
 
+// Harmless: both header maps contain only strings, so they convert.
 fn output(response: &Response<Bytes>, log: String, latency_ms: u64) -> TestInvokeMethodResponse {
     let (last, all) = event::headers(response.headers(), &RESPONSE_NAMES);
     TestInvokeMethodResponse {
@@ -135,6 +137,7 @@ fn headers_as_written(input: &TestInvokeMethodRequest) -> Map<String, Value> {
 }
 
 /// Returns the request headers, including the trace header.
+// Harmless: invalid headers are omitted, as no real request could have them.
 fn headers(
     cx: &Context,
     one: Option<BTreeMap<String, String>>,
@@ -193,6 +196,7 @@ fn parameters(template: &str, path: &str) -> Map<String, Value> {
 }
 
 /// Returns the log of a request in AWS's form.
+// Harmless: the current time is always in the range of a date.
 fn log(
     exchange: &Exchange<'_>,
     route: &Route,
@@ -203,7 +207,7 @@ fn log(
     let format = format_description!(
         "[weekday repr:short] [month repr:short] [day] [hour]:[minute]:[second] UTC [year]"
     );
-    let seconds = i64::try_from(exchange.cx.platform.unix_ms() / 1_000).unwrap_or_default();
+    let seconds = i64::try_from(exchange.cx.platform.unix_ms() / 1_000).unwrap_or(0);
     let date = OffsetDateTime::from_unix_timestamp(seconds).ok();
     let date = date
         .and_then(|date| date.format(format).ok())

@@ -88,12 +88,14 @@ impl OpenApiExporter<'_> {
             .and_then(Value::as_i64)
             .unwrap_or_default();
         let created = OffsetDateTime::from_unix_timestamp(created).ok();
+        // Harmless: the creation time is always in the range of a date.
         let created = created.and_then(|created| created.format(&Rfc3339).ok());
         let version = api.text("version").map(str::to_owned).or(created);
         let info = Entity::from(json!({
             "title": api.text("name"), "description": api.text("description"), "version": version,
         }));
         let schemas = definition.models.iter().filter_map(|(name, model)| {
+            // Harmless: a model is stored only if its schema is JSON.
             let mut schema: Value = hearth_core::json::from_str(model.text("schema")?).ok()?;
             rewrite_refs(&mut schema, self.schemas_location());
             // The default models of every API are not exported.
@@ -149,6 +151,7 @@ impl OpenApiExporter<'_> {
                 document.insert(format!("x-amazon-apigateway-{extension}"), value.clone());
             }
         }
+        // Harmless: a policy is stored only if it is JSON.
         if let Some(policy) = api
             .text("policy")
             .and_then(|text| hearth_core::json::from_str(text).ok())

@@ -85,6 +85,7 @@ async fn token(
 ) -> Result<ClientIdentity, RejectionResponse> {
     let challenge = |details: &str| {
         let mut response = unauthorized();
+        // Harmless: the response is a 401 with or without this header.
         if let Ok(value) = HeaderValue::try_from(format!("Bearer{details}")) {
             response.headers_mut().insert(WWW_AUTHENTICATE, value);
         }

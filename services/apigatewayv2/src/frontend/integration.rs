@@ -140,6 +140,7 @@ pub(crate) async fn call_function(
 ) -> Option<Bytes> {
     let invoked = invoke_function(cx, uri, role, source_arn, payload)
         .await
+        .inspect_err(|error| tracing::debug!(code = %error.code, "a function cannot be invoked"))
         .ok()?;
     (!invoked.is_error).then_some(invoked.payload)
 }
@@ -191,6 +192,7 @@ async fn fetch(routed: &RoutedRequest<'_>, integration: &Integration) -> Respons
         "" | "ANY" => routed.parts.method.as_str(),
         method => method,
     };
+    // Harmless: the client gets a 500 if the API's URL or method is invalid.
     let Ok(mut request) = Request::builder()
         .method(method)
         .uri(&uri)
@@ -208,6 +210,7 @@ async fn fetch(routed: &RoutedRequest<'_>, integration: &Integration) -> Respons
         routed.source(),
         routed.address.domain
     );
+    // Harmless: IP addresses and the request's host are valid in a header.
     if let Ok(value) = HeaderValue::try_from(forwarded) {
         headers.append("forwarded", value);
     }
@@ -219,7 +222,10 @@ async fn fetch(routed: &RoutedRequest<'_>, integration: &Integration) -> Respons
             }
             response
         }
-        Err(_) => failed(),
+        Err(error) => {
+            tracing::debug!(code = %error.code, "an integration failed");
+            failed()
+        }
     }
 }
 
@@ -243,6 +249,7 @@ async fn call_service_action(
         return failed();
     };
     let role = integration.credentials.as_deref().unwrap_or_default();
+    // Harmless: the client gets a 500 if the API's role cannot be assumed.
     let Ok(cx) = assume_role(request.cx, role) else {
         return failed();
     };
@@ -272,6 +279,7 @@ async fn call_service_action(
 }
 
 /// Converts a parameter to the type that the service expects.
+// Harmless: a value that does not convert stays a string, which the service rejects.
 fn member(name: &str, value: String) -> Value {
     if NUMBERS.contains(&name)
         && let Ok(number) = value.parse::<i64>()

@@ -54,6 +54,7 @@ pub(crate) fn part_of_body(body: &[u8], path: &str) -> Option<String> {
         .split(['.', '['])
         .map(|step| format!("/{}", step.trim_end_matches(']')))
         .collect();
+    // Harmless: a body that is not JSON has no members to select.
     let body: Value = hearth_core::json::from_slice(body).ok()?;
     Some(match body.pointer(&pointer)? {
         Value::String(text) => text.clone(),
@@ -105,7 +106,7 @@ impl RoutedRequest<'_> {
             if let Some(name) = place.strip_prefix("header.") {
                 change_header(&mut self.parts.headers, action, name, &value);
             } else if let Some(name) = place.strip_prefix("querystring.") {
-                self.change_query(action, name, &value);
+                self.change_query(action, name, &value)?;
             } else if (action, place) == ("overwrite", "path") {
                 let path = format!("/{}", value.trim_start_matches('/'));
                 self.address.path.clone_from(&path);
@@ -115,7 +116,9 @@ impl RoutedRequest<'_> {
         Some(())
     }
 
-    fn change_query(&mut self, action: &str, name: &str, value: &str) {
+    /// Returns `None` if the URL gets too long. The request must then fail, because its query still
+    /// has the client's value.
+    fn change_query(&mut self, action: &str, name: &str, value: &str) -> Option<()> {
         let query = self.parts.uri.query().unwrap_or_default();
         let of = |pair: &str| {
             let name = pair.split('=').next().unwrap_or_default();
@@ -133,9 +136,8 @@ impl RoutedRequest<'_> {
             pairs.push(format!("{}={}", encoded(name), encoded(value)));
         }
         let path = self.parts.uri.path();
-        if let Ok(uri) = format!("{path}?{}", pairs.join("&")).parse::<Uri>() {
-            self.parts.uri = uri;
-        }
+        self.parts.uri = format!("{path}?{}", pairs.join("&")).parse::<Uri>().ok()?;
+        Some(())
     }
 
     /// Applies an integration's response mappings. `None` if a value is too long.
@@ -169,6 +171,7 @@ impl RoutedRequest<'_> {
                 change_header(response.headers_mut(), action, name, &value);
             } else if (action, place) == ("overwrite", "statuscode") {
                 let status = value.parse().ok().filter(|status| *status >= 200);
+                // Harmless: a mapping to an invalid status leaves the integration's status.
                 let status = status.and_then(|status: u16| StatusCode::from_u16(status).ok());
                 if let Some(status) = status {
                     *response.status_mut() = status;

@@ -94,6 +94,7 @@ fn serve(cx: &Context, request: Request<Bytes>) -> FrontendFuture<'_> {
         if let Some(cors) = cors {
             cors.apply_to_http_api(cors_request.as_ref(), response.headers_mut());
         }
+        // Harmless: request ids are ASCII.
         if let Ok(id) = HeaderValue::from_str(&cx.request.id) {
             response.headers_mut().insert("apigw-requestid", id);
         }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures::SinkExt as _;
 use futures::channel::mpsc::Sender;
 use hearth_apigateway_shared::authorization::verify_signature;
+use hearth_aws_protocol::FailureCause;
 use hearth_aws_protocol::proxy::request::{joined, percent_decoded};
 use hearth_core::store::TRANSACTION_MAX;
 use hearth_kit::{Context, DocumentType, Message, NewDocument, PeriodicTaskFuture};
@@ -177,6 +178,7 @@ pub(super) async fn close(cx: &Context, connection: &Connection) {
     forget(cx, &connection.document()).await;
 }
 
+// Harmless: a later request or the periodic task removes a leftover document.
 async fn forget(cx: &Context, document: &str) {
     if let Some(mut plan) = cx.attempts().next() {
         plan.remove::<ConnectionLocation>(document);
@@ -313,8 +315,13 @@ async fn forward_to_owner(
     let place = match cx.get::<ConnectionLocation>(document).await {
         Ok(Some(place)) => place.value,
         Ok(None) => return connection_closed(),
-        Err(_) => {
-            return error_response(StatusCode::SERVICE_UNAVAILABLE, "Service Unavailable");
+        Err(error) => {
+            let mut response =
+                error_response(StatusCode::SERVICE_UNAVAILABLE, "Service Unavailable");
+            response
+                .extensions_mut()
+                .insert(FailureCause(error.log_text()));
+            return response;
         }
     };
     parts.headers.insert(RELAYED, HeaderValue::from_static("1"));
@@ -330,6 +337,7 @@ async fn forward_to_owner(
             remove_lost_connection(cx, document).await
         }
         Ok(response) => response,
+        // Harmless: a connection does not outlive its gateway, which is unreachable.
         Err(_) => connection_closed(),
     }
 }

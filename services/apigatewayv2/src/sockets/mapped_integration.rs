@@ -86,6 +86,7 @@ fn evaluate_selection(
 }
 
 impl ResponseMapping {
+    // Harmless: an invalid pattern matches nothing, so its response is omitted.
     fn new(part: &MemberMap) -> Option<Self> {
         let key = text(part, "IntegrationResponseKey")?;
         // "/4\d\d/" is a regular expression, and other keys are literal.
@@ -172,11 +173,13 @@ impl Message<'_> {
             context: &self.event["requestContext"],
             stage_variables: &self.variables,
         });
+        // Harmless: the client gets an error if the API's template fails.
         rendered.ok().map(|rendered| rendered.text.into())
     }
 
     /// Calls an integration's endpoint. Returns `None` if the configuration is invalid or the
     /// endpoint is unreachable.
+    // Harmless: `None` gives the client an error. The cause is the API's mapping.
     pub(super) async fn call_endpoint(
         &self,
         integration: &Integration,
@@ -213,6 +216,7 @@ impl Message<'_> {
         Some(reply)
     }
 
+    // Harmless: `None` gives the client an error. The cause is the API's endpoint or role.
     async fn send_to_backend(
         &self,
         integration: &Integration,
@@ -273,6 +277,7 @@ impl Message<'_> {
         let (mut headers, mut query) = (HeaderMap::new(), Vec::new());
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         for mapping in parameters {
+            // Harmless: the client gets an error if its body is too large for a mapping.
             for value in mapping.values(&mapping_input).ok()? {
                 let name = mapping.name.as_str();
                 match mapping.place {

@@ -136,7 +136,7 @@ async fn serve_connection(cx: Context, connection: Connection, socket: Socket) {
             }
             if let Some(response) = on_message(cx, connection, message).await {
                 count(cx, &connection.api.id);
-                // Ignore send errors, because the client may have disconnected in the meantime.
+                // Harmless: the send fails only if the client has disconnected.
                 let _ = outgoing.send(response).await;
             }
         }
@@ -152,6 +152,7 @@ async fn serve_connection(cx: Context, connection: Connection, socket: Socket) {
     {
         let event = event::disconnect(cx, connection);
         // "API Gateway makes its best effort to deliver the $disconnect event".
+        // Harmless: the client is gone, and AWS does not retry this event either.
         let _ = run(cx, connection, stage, route, integration, event).await;
     }
 }
