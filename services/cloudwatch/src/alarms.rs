@@ -44,7 +44,8 @@ pub(crate) fn alarm_condition(input: &PutMetricAlarmInput) -> Result<AlarmCondit
             "Option {name} is not supported. Supported options for parameter TreatMissingData are [breaching, notBreaching, ignore, missing]."
         ))
     })?;
-    let count = |number: i32| usize::try_from(number).unwrap_or_default();
+    // Harmless: the API model rejects negative counts.
+    let count = |number: i32| usize::try_from(number).unwrap_or(0);
     let periods = input.evaluation_periods.map(count);
     let periods = periods.ok_or_else(|| required("EvaluationPeriods"))?;
     let needed = input.datapoints_to_alarm.map(count);
@@ -110,7 +111,8 @@ fn check_queries(input: &PutMetricAlarmInput) -> Result<(), Error> {
     }
     let period_s = ticks::period_s(&queries);
     let periods = input.evaluation_periods.unwrap_or_default();
-    let all = period_s.saturating_mul(u64::try_from(periods).unwrap_or_default());
+    // Harmless: the API model rejects negative counts.
+    let all = period_s.saturating_mul(u64::try_from(periods).unwrap_or(0));
     // An alarm with a period of an hour or more may evaluate up to a week of data. Other alarms are
     // limited to a day.
     let max = if period_s >= 3_600 { 7 * DAY_S } else { DAY_S };

@@ -32,7 +32,8 @@ pub(crate) struct AlarmStateChange {
 fn shown(state: &AlarmState) -> Value {
     let mut shown = json!({ "stateValue": state.value, "stateReason": state.reason });
     if let Some(data) = &state.data {
-        shown["stateReasonData"] = hearth_core::json::from_str(data).unwrap_or_default();
+        // Harmless: data that is not JSON is shown as null, and the alarm keeps it.
+        shown["stateReasonData"] = hearth_core::json::from_str(data).unwrap_or(Value::Null);
     }
     shown
 }

@@ -45,6 +45,7 @@ struct MetricSource {
 }
 
 impl MetricSource {
+    // Harmless: the API model rejects negative periods.
     fn of(stat: &MetricStat, label: String) -> Result<Self, Error> {
         let metric = stat.metric.clone();
         let name = stat.stat.as_str();
@@ -67,7 +68,7 @@ impl MetricSource {
                     name: metric.metric_name.unwrap_or_default(),
                     dimensions: put::dimensions(metric.dimensions.as_deref()),
                 },
-                period_s: u64::try_from(period_s).unwrap_or_default(),
+                period_s: u64::try_from(period_s).unwrap_or(0),
                 has_distribution: statistic.needs_distribution(),
             },
             statistic,

@@ -156,5 +156,6 @@ fn missing(text: impl Into<String>) -> Error {
 
 /// Converts a timestamp to seconds since 1970. A time before 1970 becomes 0.
 fn seconds(time: Timestamp) -> u64 {
-    u64::try_from(time.0.unix_timestamp()).unwrap_or_default()
+    // Harmless: no metric has values before 1970.
+    u64::try_from(time.0.unix_timestamp()).unwrap_or(0)
 }

@@ -47,7 +47,8 @@ impl MetricSearch {
                 Expression::Number(period),
             ] => {
                 let period = std::time::Duration::try_from_secs_f64(*period);
-                let period_s = period.map(|period| period.as_secs()).unwrap_or_default();
+                // Harmless: a period that is negative or out of range counts as 0.
+                let period_s = period.map(|period| period.as_secs()).unwrap_or(0);
                 (text, name, period_s)
             }
             _ => return Err("SEARCH needs a text, a statistic and a period.".to_owned()),

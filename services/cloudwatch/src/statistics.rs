@@ -17,7 +17,8 @@ const VALUES_MAX: u64 = 1_440;
 fn span(input: &GetMetricStatisticsInput) -> Result<(u64, u64, u64), Error> {
     let from_s = seconds(input.start_time);
     let to_s = seconds(input.end_time);
-    let period_s = u64::try_from(input.period).unwrap_or_default();
+    // Harmless: the API model rejects negative periods.
+    let period_s = u64::try_from(input.period).unwrap_or(0);
     if from_s >= to_s {
         return Err(invalid_value(
             "The parameter StartTime must be less than the parameter EndTime.",

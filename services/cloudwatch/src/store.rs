@@ -68,8 +68,7 @@ pub async fn with_deadline<T>(
 }
 
 fn written(value: &impl Serialize) -> Vec<u8> {
-    // Serialization cannot fail for the types that are passed here, so the default is never used.
-    serde_json::to_vec(value).unwrap_or_default()
+    serde_json::to_vec(value).expect("points and queries have only strings as keys")
 }
 
 /// Stores the values of one namespace. When this returns, a worker has them in its files.
@@ -145,6 +144,7 @@ async fn write_counters(cx: &Context) {
                 Err(error) if error.code() == codes::LIMIT_EXCEEDED_FAULT => {
                     warn!(%account, %error, "counted values are lost");
                 }
+                // Harmless: the values return to the table, and the next round stores them.
                 Err(_) => counters.with(|table| {
                     points.iter().for_each(|point| {
                         table.add(&account, point);

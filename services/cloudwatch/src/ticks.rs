@@ -115,15 +115,19 @@ pub(crate) fn queries(input: &PutMetricAlarmInput) -> Vec<MetricDataQuery> {
 }
 
 impl MonitoredAlarm {
-    /// Reads an alarm. `None`: it is a composite alarm.
+    /// Reads an alarm. `None`: it is a composite alarm, or cannot be evaluated.
     fn from_document(found: StoredDocument<Alarm>) -> Option<Self> {
         if found.value.is_composite() {
             return None;
         }
         let members = Value::Object(found.value.members.clone());
-        let input: PutMetricAlarmInput = serde_json::from_value(members).ok()?;
+        let input: PutMetricAlarmInput = serde_json::from_value(members)
+            .inspect_err(|error| warn!(alarm = %found.name, %error, "an alarm cannot be read"))
+            .ok()?;
         Some(Self {
-            terms: alarm_condition(&input).ok()?,
+            terms: alarm_condition(&input)
+                .inspect_err(|error| warn!(alarm = %found.name, %error, "an alarm is invalid"))
+                .ok()?,
             period_s: period_s(&queries(&input)),
             found,
             input,
@@ -175,6 +179,7 @@ impl MonitoredAlarm {
             (is_same && alarm.state.value != verdict.state).then(|| NewAlarmState {
                 value: verdict.state.to_owned(),
                 reason: reason.clone(),
+                // Harmless: the reason data has only strings and numbers, so it serializes.
                 data: serde_json::to_string(&data).ok(),
             })
         };

@@ -35,7 +35,8 @@ const PARTS_MAX: usize = 100;
 fn temporary_until(home: &PoolContext) -> u64 {
     let policy = passwords::policy(home);
     let days = policy.temporary_password_validity_days.unwrap_or(7);
-    home.now_ms() + u64::try_from(days).unwrap_or_default() * DAY_MS
+    // Harmless: the API model rejects a negative number of days.
+    home.now_ms() + u64::try_from(days).unwrap_or(0) * DAY_MS
 }
 
 /// Sends or resends the invitation to a new user.

@@ -34,7 +34,8 @@ fn encode_secret(secret: &[u8]) -> String {
             .iter()
             .fold(0_u64, |all, byte| (all << 8) | u64::from(*byte));
         (0..8_u32).rev().map(move |place| {
-            let digit = usize::try_from((number >> (5 * place)) & 31).unwrap_or_default();
+            // Harmless: five bits always fit.
+            let digit = usize::try_from((number >> (5 * place)) & 31).unwrap_or(0);
             char::from(DIGITS[digit])
         })
     });

@@ -7,6 +7,8 @@ use hearth_kit::cloudformation::{
 use hearth_kit::{CallError, row_type};
 use serde_json::{Map, Value, json};
 
+use crate::model::codes;
+
 const SERVICE: &str = "cognito-idp";
 const ADMIN_CREATE: &str = "AdminCreateUser";
 
@@ -227,8 +229,8 @@ async fn update_group(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallErr
 async fn remove(job: &ResourceJob<'_>, operation: &str, id: &str) -> Result<(), CallError> {
     let input = json!({ "UserPoolId": job.handle("UserPoolId"), id: job.id() });
     match job.remove(SERVICE, operation, input).await {
-        // The error "No such domain or user pool exists." means that the domain is already deleted.
-        Err(failure) if failure.message.starts_with("No such domain") => Ok(()),
+        // Cognito reports a domain that is already deleted as an invalid parameter.
+        Err(failure) if id == "Domain" && failure.code == codes::INVALID_PARAMETER.name => Ok(()),
         removed => removed,
     }
 }

@@ -17,6 +17,7 @@ pub(crate) type JsonObject = Map<String, Value>;
 /// Reads one setting of a pool or app client. Returns the type's default if the setting is missing.
 pub(crate) fn read_setting<T: DeserializeOwned + Default>(settings: &JsonObject, name: &str) -> T {
     let part = settings.get(name).cloned();
+    // Harmless: settings are validated against the API model before they are stored.
     let part = part.and_then(|part| serde_json::from_value(part).ok());
     part.unwrap_or_default()
 }

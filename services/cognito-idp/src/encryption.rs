@@ -33,6 +33,7 @@ pub(crate) fn encrypt<T: Serialize>(
 }
 
 /// Decrypts a value. `None`: the text is not from this pool, or it has another purpose.
+// Harmless: `None` rejects a forged or damaged value, and the cause must stay hidden.
 pub(crate) fn open<T: DeserializeOwned>(
     home: &PoolContext,
     purpose: &str,

@@ -41,6 +41,7 @@ fn put(message: &mut Vec<u8>, bytes: &[u8]) {
 
 /// Encrypts a plaintext into a message of the AWS Encryption SDK. Counters are safe as nonces,
 /// because each data key encrypts only one message.
+// Harmless: the cipher's errors have no details, and the caller reports `None`.
 pub(crate) fn message(id: [u8; 16], key: &DataKey, pool: &str, plain: &[u8]) -> Option<Vec<u8>> {
     let aead = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &key.plain).ok()?);
     let encrypt = |number: u8, facts: &[u8], text: &[u8]| {

@@ -60,6 +60,7 @@ pub(crate) fn http_frontend() -> HttpFrontend {
     }
 }
 
+// Harmless: a value that is not ASCII counts as absent, so it matches nothing.
 fn header<'a>(parts: &'a Parts, name: &str) -> &'a str {
     let value = parts.headers.get(name);
     value

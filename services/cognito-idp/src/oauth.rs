@@ -186,7 +186,10 @@ async fn by_code(
 ) -> Result<AuthenticationResultType, Error> {
     let get = |name: &str| params.get(name).map_or("", String::as_str);
     let home = &attempt.home;
-    let encrypted = URL_SAFE_NO_PAD.decode(get("code")).unwrap_or_default();
+    // Harmless: a code that is not Base64 fails to decrypt, and is rejected.
+    let encrypted = URL_SAFE_NO_PAD
+        .decode(get("code"))
+        .unwrap_or_else(|_| Vec::new());
     let granted: Option<AuthorizationCode> = encryption::open(home, CODE, &encrypted)?;
     let failure = || invalid("invalid_grant");
     let granted = granted.ok_or_else(failure)?;

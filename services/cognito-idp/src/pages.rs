@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use form_urlencoded::{Serializer, parse};
+use hearth_aws_protocol::FailureCause;
 use hearth_core::ids::AccountId;
 use hearth_kit::{Context, Error, Mirror};
 use http::header::{
@@ -106,6 +107,7 @@ fn append_params(address: &str, separator: char, more: &[(&str, &str)]) -> Strin
 fn redirect(address: &str) -> Response<Bytes> {
     let mut response = Response::new(Bytes::new());
     *response.status_mut() = StatusCode::FOUND;
+    // Harmless: a URL with control characters is omitted, to prevent header injection.
     if let Ok(address) = HeaderValue::from_str(address) {
         response.headers_mut().insert(LOCATION, address);
     }
@@ -201,8 +203,18 @@ pub(crate) async fn serve(cx: &Context, parts: &Parts, body: &Bytes) -> Response
     let Some(place) = locate_page(cx.platform.mirror(), parts) else {
         return missing();
     };
-    let Ok(home) = PoolContext::from_account(cx, &place.pool).await else {
-        return missing();
+    let home = match PoolContext::from_account(cx, &place.pool).await {
+        Ok(home) => home,
+        Err(error) if error.status().is_server_error() => {
+            let body = json!({ "error": "server_error" });
+            let mut response = json_response(error.status(), &body);
+            response
+                .extensions_mut()
+                .insert(FailureCause(error.log_text()));
+            return response;
+        }
+        // Harmless: the only client error is that the pool does not exist.
+        Err(_) => return missing(),
     };
     let query = parts.uri.query().unwrap_or_default();
     match (&parts.method, place.path.as_str()) {

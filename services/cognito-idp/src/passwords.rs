@@ -63,6 +63,7 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
         .map_err(|_| internal_error("The password cannot be checked."))
 }
 
+// Harmless: the parameters are valid constants, and the caller reports `None`.
 fn hash(password: &str, salt: &[u8]) -> Option<Vec<u8>> {
     let params = Params::new(LOG_N, BLOCK, 1, HASH_LEN).ok()?;
     let mut hash = vec![0; HASH_LEN];
@@ -78,7 +79,8 @@ pub(crate) fn policy(home: &PoolContext) -> PasswordPolicyType {
 
 /// Validates a password against the pool's policy.
 pub(crate) fn check(policy: &PasswordPolicyType, password: &str) -> Result<(), Error> {
-    let least = usize::try_from(policy.minimum_length.unwrap_or(8)).unwrap_or_default();
+    // Harmless: the API model rejects negative lengths.
+    let least = usize::try_from(policy.minimum_length.unwrap_or(8)).unwrap_or(0);
     let lacks = |required: Option<bool>, is_one: fn(char) -> bool| {
         required == Some(true) && !password.chars().any(is_one)
     };
@@ -101,7 +103,8 @@ pub(crate) fn check(policy: &PasswordPolicyType, password: &str) -> Result<(), E
 
 /// Generates a password that satisfies any policy that requires at most 20 characters.
 pub(crate) fn temporary(home: &PoolContext) -> String {
-    let least = usize::try_from(policy(home).minimum_length.unwrap_or(8)).unwrap_or_default();
+    // Harmless: the API model rejects negative lengths.
+    let least = usize::try_from(policy(home).minimum_length.unwrap_or(8)).unwrap_or(0);
     let rest = random(&home.cx, SMALL, least.max(20) - 4);
     format!(
         "{}{rest}{}",

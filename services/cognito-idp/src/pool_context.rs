@@ -210,7 +210,8 @@ impl AppClient {
             return Err(unauthorized(text));
         };
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
-        let hash = STANDARD.decode(hash).unwrap_or_default();
+        // Harmless: a hash that is not Base64 fails the check below.
+        let hash = STANDARD.decode(hash).unwrap_or_else(|_| Vec::new());
         let is_of =
             |name: &&str| hmac::verify(&key, format!("{name}{id}").as_bytes(), &hash).is_ok();
         if names.iter().any(is_of) {
@@ -237,7 +238,8 @@ pub(crate) fn random(cx: &Context, characters: &str, length: usize) -> String {
     let one = |_| {
         let mut bytes = [0; 8];
         cx.platform.fill_random(&mut bytes);
-        let place = usize::try_from(u64::from_le_bytes(bytes) % count).unwrap_or_default();
+        // Harmless: the remainder is less than a `usize` length.
+        let place = usize::try_from(u64::from_le_bytes(bytes) % count).unwrap_or(0);
         characters.get(place).map_or('0', |byte| char::from(*byte))
     };
     (0..length).map(one).collect()

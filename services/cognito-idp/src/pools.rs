@@ -154,6 +154,7 @@ pub(crate) fn json_output(members: &Value) -> SerializedOutput {
 }
 
 /// Generates a pool's keys. RSA is slow, so this runs on a blocking thread.
+// Harmless: the library's errors have no details, and a failure becomes a 500.
 async fn keys(cx: &Context) -> Result<(PoolKeys, Vec<u8>), Error> {
     let generated = blocking::run(|| {
         let pair = KeyPair::generate(KeySize::Rsa2048).ok()?;

@@ -89,15 +89,17 @@ impl SignInAttempt {
     }
 
     /// Checks the proof that the client knows the password.
+    // Harmless: a value that cannot be decoded is empty, which fails the proof.
     pub(crate) async fn prove(&self, provided: &AuthParams) -> Result<InitiateAuthResponse, Error> {
         let sent = required_param(provided, "PASSWORD_CLAIM_SECRET_BLOCK")?;
-        let block = STANDARD.decode(sent).unwrap_or_default();
+        let block = STANDARD.decode(sent).unwrap_or_else(|_| Vec::new());
         let claim = STANDARD.decode(required_param(provided, "PASSWORD_CLAIM_SIGNATURE")?);
         let time = required_param(provided, "TIMESTAMP")?;
         let session = session_of(self, "PASSWORD_VERIFIER", &block)?;
         let user = self.user_of(&session).await?;
         self.check_failures(&user)?;
-        let number = |name: &str| hex::decode(text_of(&session.state[name])).unwrap_or_default();
+        let number =
+            |name: &str| hex::decode(text_of(&session.state[name])).unwrap_or_else(|_| Vec::new());
         let (client, secret, server) = (number("a"), number("b"), number("B"));
         let verifier = UserSecrets::from_document(&user)?
             .password
@@ -109,7 +111,7 @@ impl SignInAttempt {
         let key = key.await?.ok_or_else(|| invalid("SRP_A is invalid"))?;
         let identity = passwords::srp_identity(&self.home, &user.value.username);
         let message = [identity.as_bytes(), &block, time.as_bytes()].concat();
-        let claim = claim.unwrap_or_default();
+        let claim = claim.unwrap_or_else(|_| Vec::new());
         let is_right = hmac::verify(&key, &message, &claim).is_ok();
         if session.state["custom"] != true || !is_right {
             return self.continue_sign_in(&user, is_right).await;

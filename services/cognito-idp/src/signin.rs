@@ -185,6 +185,8 @@ impl SignInAttempt {
         });
         let response = match response.await {
             Ok(response) => response.unwrap_or_default(),
+            Err(error) if error.code() == codes::UNEXPECTED_LAMBDA => return Err(error),
+            // Harmless: as on AWS, a function error means that the user does not exist.
             Err(_) => return Ok(None),
         };
         let Some(known) = response["userAttributes"].as_object() else {
@@ -468,7 +470,13 @@ pub(crate) fn session_of(
 }
 
 /// Splits a session string from a client into the pool id and the encrypted session.
+// Harmless: a session that is not Base64 is empty, so it fails to decrypt.
 pub(crate) fn split_session(session: &str) -> (&str, Vec<u8>) {
     let (pool, encrypted) = session.split_once('.').unwrap_or_default();
-    (pool, URL_SAFE_NO_PAD.decode(encrypted).unwrap_or_default())
+    (
+        pool,
+        URL_SAFE_NO_PAD
+            .decode(encrypted)
+            .unwrap_or_else(|_| Vec::new()),
+    )
 }

@@ -44,6 +44,7 @@ pub(crate) fn jwks(pool: &Pool) -> Value {
 }
 
 /// Signs claims on a blocking thread, since RSA takes milliseconds.
+// Harmless: the library's errors have no details, and a failure becomes a 500.
 pub(crate) async fn sign(home: &PoolContext, claims: JsonObject) -> Result<String, Error> {
     let header = json!({ "kid": home.pool.value.key_id, "alg": "RS256" }).to_string();
     let payload = Value::Object(claims).to_string();
@@ -70,6 +71,7 @@ fn claims(pool: &Pool, token: &str) -> Option<JsonObject> {
     let (message, signature) = token.rsplit_once('.')?;
     let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
     let key = UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, &pool.public[..]);
+    // Harmless: `None` rejects a token whose signature is invalid.
     key.verify(message.as_bytes(), &signature).ok()?;
     unchecked(token)
 }
@@ -77,6 +79,7 @@ fn claims(pool: &Pool, token: &str) -> Option<JsonObject> {
 /// Returns the claims of a token without verifying it.
 fn unchecked(token: &str) -> Option<JsonObject> {
     let payload = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+    // Harmless: `None` rejects a malformed token.
     hearth_core::json::from_slice(&payload).ok()
 }
 
@@ -93,7 +96,8 @@ pub(crate) fn session_id(cx: &Context, revoked: &RevokedSessions) -> String {
 /// Returns the time at which a session started.
 fn began_ms(session: &str) -> u64 {
     let digits: String = session.chars().filter(|one| *one != '-').take(12).collect();
-    u64::from_str_radix(&digits, 16).unwrap_or_default()
+    // Harmless: a malformed id counts as the oldest, so every revocation applies to it.
+    u64::from_str_radix(&digits, 16).unwrap_or(0)
 }
 
 impl RevokedSessions {
@@ -131,7 +135,8 @@ pub(crate) struct RefreshClaims {
 impl RefreshClaims {
     /// Reads a refresh token.
     pub(crate) fn read(home: &PoolContext, token: &str) -> Result<Option<Self>, Error> {
-        let encrypted = URL_SAFE_NO_PAD.decode(token).unwrap_or_default();
+        // Harmless: a token that is not Base64 fails to decrypt, and is rejected.
+        let encrypted = URL_SAFE_NO_PAD.decode(token).unwrap_or_else(|_| Vec::new());
         encryption::open(home, REFRESH, &encrypted)
     }
 }

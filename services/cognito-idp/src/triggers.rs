@@ -95,7 +95,8 @@ impl PoolContext {
             let text = format!("{trigger} invocation failed due to {why}.");
             Error::new(codes::UNEXPECTED_LAMBDA, text).with_source(error)
         })?;
-        let reply: Value = hearth_core::json::from_slice(&invoked.payload).unwrap_or_default();
+        // Harmless: a payload that is not JSON has no response, so it is rejected below.
+        let reply: Value = hearth_core::json::from_slice(&invoked.payload).unwrap_or(Value::Null);
         if invoked.is_error {
             let message = reply["errorMessage"].as_str().unwrap_or_default();
             let message = message.trim_end_matches('.');

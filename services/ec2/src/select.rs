@@ -65,10 +65,13 @@ impl ListSpec {
         let ids = selection.ids.unwrap_or_default();
         let mut missing = ids.clone();
         for item in all {
-            let shown = serde_json::to_value(&item).unwrap_or_default();
+            let shown = serde_json::to_value(&item).map_err(|error| {
+                Error::internal_failure("A resource cannot be serialized.").with_source(error)
+            })?;
             let id = text(&shown[self.id]);
             missing.retain(|requested| *requested != id);
-            let passes = |filter| self.matches_filter(&shown, filter).unwrap_or_default();
+            // Harmless: the filters were validated above.
+            let passes = |filter| self.matches_filter(&shown, filter).unwrap_or(false);
             if (ids.is_empty() || ids.contains(&id)) && filters.iter().all(passes) {
                 page.push(id, item);
             }

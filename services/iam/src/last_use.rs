@@ -17,7 +17,7 @@ use hearth_kit::{
 };
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
-use tracing::debug;
+use tracing::info;
 
 /// The precision of a last use, and the least time between two writes of it.
 const MINUTE_MS: u64 = 60_000;
@@ -72,7 +72,8 @@ impl LastUseTracker {
     pub fn record(&self, account: &AccountId, id: &str, service: &str, now_ms: u64) {
         let mut hasher = DefaultHasher::new();
         id.hash(&mut hasher);
-        let slot = usize::try_from(hasher.finish() % SLOTS as u64).unwrap_or_default();
+        // Harmless: the remainder is less than `SLOTS`.
+        let slot = usize::try_from(hasher.finish() % SLOTS as u64).unwrap_or(0);
         (service, now_ms / MINUTE_MS).hash(&mut hasher);
         let (slot, digest) = (&self.noted[slot], hasher.finish());
         if slot.load(Relaxed) == digest {
@@ -154,7 +155,7 @@ async fn write_due(cx: &Context, until_ms: u64) {
         uses.retain(|(id, _)| ids.contains(id));
         for uses in uses.chunks(TRANSACTION_MAX) {
             if let Err(error) = write(&cx, uses).await {
-                debug!(%account, %error, "the last use of keys and roles was not written");
+                info!(%account, %error, "the last use of keys and roles was not written");
                 tracker.retry(&account, uses);
             }
         }

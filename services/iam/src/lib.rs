@@ -284,7 +284,8 @@ impl Members {
 /// Converts an integer from a request to `u32`. Validation against the API model has already
 /// rejected negative values.
 fn unsigned(value: i32) -> u32 {
-    u32::try_from(value).unwrap_or_default()
+    // Harmless: validation has rejected negative values.
+    u32::try_from(value).unwrap_or(0)
 }
 
 fn no_such_entity(text: impl Into<String>) -> ApiError {

@@ -69,7 +69,9 @@ impl OidcProvider {
     /// Whether a provider's documents may be read from this URL. It needs TLS, unless it is on the
     /// gateway's own machine.
     pub fn is_secure_url(url: &str) -> bool {
-        let uri: Uri = url.parse().unwrap_or_default();
+        let Ok(uri) = url.parse::<Uri>() else {
+            return false;
+        };
         let is_loopback = matches!(uri.host(), Some("localhost" | "127.0.0.1" | "[::1]"));
         let has_user = uri.authority().is_some_and(|at| at.as_str().contains('@'));
         !has_user && (url.starts_with("https://") || url.starts_with("http://") && is_loopback)
@@ -134,6 +136,7 @@ pub(super) fn requested_arn(cx: &Context, members: &Members) -> Option<String> {
 
 /// Returns the tags of a provider, as this gateway knows them.
 pub(super) fn known_tags(cx: &Context, arn: &str) -> Option<Tags> {
+    // Harmless: an invalid ARN names no provider, and the handler rejects it.
     let found = cx.watched::<OidcProvider>(name_in(cx, arn).ok()?)?;
     Some(found.tags.clone())
 }

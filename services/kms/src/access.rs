@@ -89,6 +89,7 @@ fn text<'a>(members: &'a InputMembers, name: &str) -> Option<&'a str> {
     members.named.get(name).and_then(Value::as_str)
 }
 
+// Harmless: the handler rejects a request whose member has the wrong type.
 fn read<T: DeserializeOwned + Default>(members: &InputMembers, name: &str) -> T {
     let value = members.named.get(name).cloned();
     value

@@ -152,13 +152,17 @@ async fn complete(cx: &Context, properties: &mut Map<String, Value>) -> Result<(
     let policy = call(cx, SERVICE, "GetKeyPolicy", of.clone()).await?;
     let policy = document(&member(&policy, "Policy"));
     properties.insert("KeyPolicy".to_owned(), policy);
-    // An error is ignored, because only symmetric keys have a rotation status.
-    if let Ok(status) = call(cx, SERVICE, "GetKeyRotationStatus", of.clone()).await {
-        let is_enabled = status.get("KeyRotationEnabled").cloned();
-        properties.insert(
-            "EnableKeyRotation".to_owned(),
-            is_enabled.unwrap_or_default(),
-        );
+    match call(cx, SERVICE, "GetKeyRotationStatus", of.clone()).await {
+        Ok(status) => {
+            let is_enabled = status.get("KeyRotationEnabled").cloned();
+            properties.insert(
+                "EnableKeyRotation".to_owned(),
+                is_enabled.unwrap_or_default(),
+            );
+        }
+        Err(failure) if failure.is_retryable() => return Err(failure),
+        // Harmless: only symmetric keys have a rotation status.
+        Err(_) => {}
     }
     let listed = call(cx, SERVICE, "ListResourceTags", of).await?;
     let listed = listed.get("Tags").and_then(Value::as_array);

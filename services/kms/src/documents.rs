@@ -242,6 +242,7 @@ impl WatchedDocument for Key {
 
     fn view(found: StoredDocument<Self>) -> KeyView {
         KeyView {
+            // Harmless: policies are validated before they are stored, and `None` allows nothing.
             policy: hearth_core::json::from_str(&found.value.policy).ok(),
             key: found.value,
             tags: found.tags,

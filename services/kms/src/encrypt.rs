@@ -95,13 +95,14 @@ pub(crate) async fn re_encrypt(
 }
 
 /// Returns the length of a data key.
+// Harmless: the API model rejects negative lengths.
 fn data_key_len(spec: Option<&str>, bytes: Option<i32>) -> Result<usize, Error> {
     match (spec, bytes) {
         (Some("AES_128"), None) => Ok(16),
         (Some(_), None) => Ok(32),
         // The conversion cannot fail, because the API model limits the number of bytes to between 1
         // and 1,024.
-        (None, Some(bytes)) => Ok(usize::try_from(bytes).unwrap_or_default()),
+        (None, Some(bytes)) => Ok(usize::try_from(bytes).unwrap_or(0)),
         _ => Err(invalid(
             "Please specify either number of bytes or key spec.",
         )),
@@ -227,7 +228,8 @@ pub(crate) async fn generate_random(
     let length = length.ok_or_else(|| invalid("NumberOfBytes is required."))?;
     // The conversion cannot fail, because the API model limits the number of bytes to between 1 and
     // 1,024.
-    let length = usize::try_from(length).unwrap_or_default();
+    // Harmless: the API model rejects negative lengths.
+    let length = usize::try_from(length).unwrap_or(0);
     Ok(GenerateRandomResponse {
         plaintext: Some(material::random(cx, length).into()),
         ciphertext_for_recipient: None,

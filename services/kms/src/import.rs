@@ -90,6 +90,7 @@ pub(crate) async fn get_parameters_for_import(
 }
 
 /// Decrypts the key material that a client wrapped for an import.
+// Harmless: the client gets an error for an invalid token, and the cause must stay hidden.
 fn unwrap(
     found: &StoredDocument<Key>,
     now_ms: u64,
@@ -143,7 +144,8 @@ fn expiry(
             "A validTo date must be set if the ExpirationModel is KEY_MATERIAL_EXPIRES",
         ));
     };
-    let ms = u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or_default();
+    // Harmless: a time before 1970 counts as 0, which is also in the past.
+    let ms = u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0);
     if now_ms < ms && ms <= after_days(now_ms, YEAR_DAYS) {
         Ok(Some(ms))
     } else {

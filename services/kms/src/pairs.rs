@@ -194,6 +194,7 @@ pub(crate) fn is_valid_signature(
     let with: &'static dyn VerificationAlgorithm = match kind {
         MaterialKind::Rsa(_) => match rsa_ways(algorithm) {
             Ok((_, with)) => with,
+            // Harmless: no signature is valid under an algorithm that the key does not support.
             Err(_) => return false,
         },
         MaterialKind::Curve(Curve::P256) => &signature::ECDSA_P256_SHA256_ASN1,

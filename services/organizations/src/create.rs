@@ -70,6 +70,7 @@ impl CreationRequest {
             account_name: Some(self.name),
             requested_timestamp: Some(timestamp(self.at_ms)),
             completed_timestamp: Some(timestamp(self.at_ms)),
+            // Harmless: the error is returned as `failure_reason`.
             account_id: self.result.as_ref().ok().map(AccountId::to_string),
             gov_cloud_account_id: None,
             failure_reason: self.result.err(),
@@ -105,6 +106,7 @@ pub(crate) async fn create_account(
         at_ms: cx.platform.unix_ms(),
         result: claim(cx, &input).await?.map_err(str::to_owned),
     };
+    // Harmless: a failure is stored with the request, and returned in its status.
     if let Ok(id) = &request.result {
         write_account(&cx.in_account(id), input, &tags).await?;
     }

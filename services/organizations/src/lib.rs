@@ -48,6 +48,7 @@ pub fn service() -> Service {
                             .tags::<AccountRecord>(AccountRecord::NAME)
                             .await
                     }
+                    // Harmless: an invalid id names no account, so there are no tags.
                     Err(_) => Ok(None),
                 }
             })
@@ -127,6 +128,7 @@ fn page_start(token: Option<&str>) -> Result<Option<String>, Error> {
         .transpose()
 }
 
+// Harmless: the API model rejects negative sizes.
 fn page_size(max_results: Option<i32>) -> usize {
     max_results
         .and_then(|max| usize::try_from(max).ok())

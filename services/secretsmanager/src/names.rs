@@ -93,6 +93,7 @@ pub(crate) fn missing_arn(cx: &Context, id: &str) -> String {
     match parse(&prefix(cx), id) {
         Ok(SecretRef { name, suffix: None }) => arn(cx, name, ANY_SUFFIX),
         // An ARN of another account stays as it is, so that only a policy for that account matches.
+        // Harmless: this only selects the ARN to authorize. The handler rejects an invalid id.
         Ok(_) | Err(_) => id.to_owned(),
     }
 }

@@ -53,7 +53,8 @@ fn password(
             "The exclusions leave no characters for the password.",
         ));
     }
-    let length = usize::try_from(rules.password_length.unwrap_or(32)).unwrap_or_default();
+    // Harmless: the API model rejects negative lengths.
+    let length = usize::try_from(rules.password_length.unwrap_or(32)).unwrap_or(0);
     let mut password = Vec::with_capacity(length);
     if rules.require_each_included_type.unwrap_or(true) {
         if length < types.len() {

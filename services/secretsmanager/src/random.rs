@@ -9,6 +9,7 @@ pub(crate) fn below(cx: &Context) -> impl FnMut(usize) -> usize + '_ {
         let mut bytes = [0; 8];
         cx.platform.fill_random(&mut bytes);
         let limit = u64::try_from(limit.max(1)).unwrap_or(u64::MAX);
-        usize::try_from(u64::from_le_bytes(bytes) % limit).unwrap_or_default()
+        // Harmless: the remainder is less than a `usize` limit.
+        usize::try_from(u64::from_le_bytes(bytes) % limit).unwrap_or(0)
     }
 }

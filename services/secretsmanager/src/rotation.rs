@@ -185,7 +185,10 @@ async fn run(
             Ok(invoked) if invoked.is_error => return RotationOutcome::Failed,
             Ok(_) => {}
             Err(error) if error.code == CoreCode::Unavailable => return RotationOutcome::Failed,
-            Err(_) => return RotationOutcome::Rejected,
+            Err(error) => {
+                tracing::info!(%secret_arn, %error, "a rotation function cannot be invoked");
+                return RotationOutcome::Rejected;
+            }
         }
     }
     RotationOutcome::Done
@@ -366,7 +369,11 @@ pub async fn rotate_due(cx: &Context) -> Result<MaintenanceReport, Error> {
         match rotate(cx, &name, &request).await {
             Ok((_, _, None)) => {}
             Ok((_, _, Some(true))) => upkeep.rotated += 1,
-            Ok((_, _, Some(false))) | Err(_) => upkeep.failed += 1,
+            Ok((_, _, Some(false))) => upkeep.failed += 1,
+            Err(error) => {
+                tracing::info!(secret = %name, cause = %error.log_text(), "a rotation failed");
+                upkeep.failed += 1;
+            }
         }
     }
     Ok(upkeep)

@@ -197,6 +197,7 @@ pub(crate) async fn update_secret(
             // Changing the KMS key requires permission to decrypt with the old key, because AWS
             // re-encrypts the versions. Otherwise a caller could get around a key that denies it
             // access by replacing that key.
+            // Harmless: the selection fails only if the secret has no current version.
             let current = stages::select(&secret.value.versions, None, None).ok();
             if let Some(version) = current.filter(|_| secret.value.kms_key_id.as_ref() != Some(key))
             {

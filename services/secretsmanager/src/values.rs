@@ -220,6 +220,7 @@ async fn read(
 
 /// Records the day on which a version was read. Only the day is stored, so that reads cause at most
 /// one write per version and day. The read succeeds even if this write fails.
+// Harmless: the access date is informational, and the next read writes it again.
 async fn touch(cx: &Context, secret: &mut StoredDocument<Secret>, id: &str) {
     let now_ms = cx.platform.unix_ms();
     let today = Some(now_ms - now_ms % DAY_MS);

@@ -35,6 +35,7 @@ pub(crate) async fn delete_parameters(
     for text in names {
         let is_deleted = match ParameterRef::parse_unversioned(cx.scope(), &text) {
             Ok(name) => delete(cx, &name).await?,
+            // Harmless: the response lists an invalid name under `InvalidParameters`.
             Err(_) => false,
         };
         let list = if is_deleted {

@@ -3,7 +3,9 @@
 use hearth_kit::{Context, Error, page, timestamp};
 
 use crate::documents::{Parameter, VersionWithValue, versions};
-use crate::model::{GetParameterHistoryRequest, GetParameterHistoryResult, ParameterHistory};
+use crate::model::{
+    GetParameterHistoryRequest, GetParameterHistoryResult, ParameterHistory, codes,
+};
 use crate::names::ParameterRef;
 use crate::{after, limit, not_found};
 
@@ -16,7 +18,9 @@ pub(crate) async fn get_parameter_history(
     let name = ParameterRef::parse_unversioned(cx.scope(), name)?;
     let after = after(input.next_token.as_deref())?;
     // The pagination token holds the number of the last version on the previous page.
-    let after: i64 = after.and_then(|number| number.parse().ok()).unwrap_or(0);
+    let after = after.map_or(Ok(0), |number| number.parse::<i64>());
+    let after =
+        after.map_err(|_| Error::new(codes::INVALID_NEXT_TOKEN, "The token is invalid."))?;
     let found = cx.get::<Parameter>(name.document()).await?;
     let found = found.ok_or_else(not_found)?;
     let (oldest, latest) = (found.value.oldest(), found.value.latest.number);

@@ -135,6 +135,7 @@ impl ParameterRef {
             }
             Some((name, selector)) => match selector.parse() {
                 Ok(number) => (name, VersionSelector::Number(number)),
+                // Harmless: a selector that is not a number is a label.
                 Err(_) => (name, VersionSelector::Label(selector.to_owned())),
             },
         };

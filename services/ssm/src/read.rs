@@ -39,6 +39,7 @@ pub(crate) async fn get_parameters(
                 request.push(name);
                 references.push(reference);
             }
+            // Harmless: the response lists an invalid name under `InvalidParameters`.
             Err(_) => missing.push(name),
         }
     }
@@ -47,6 +48,7 @@ pub(crate) async fn get_parameters(
     for (name, response) in request.into_iter().zip(responses) {
         match response {
             Ok(response) => parameters.push(response),
+            // Harmless: these errors mean that the parameter, version or label does not exist.
             Err(_) => missing.push(name),
         }
     }

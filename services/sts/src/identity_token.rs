@@ -56,6 +56,7 @@ pub(crate) fn is_name_character(c: char) -> bool {
 
 impl<'a> IdentityToken<'a> {
     /// Parses a token, without verifying it.
+    // Harmless: `None` rejects a malformed token. The parser's error could quote it.
     pub fn parse(text: &'a str) -> Option<Self> {
         let object = |part: &str| {
             let json = URL_SAFE_NO_PAD.decode(part).ok()?;

@@ -48,7 +48,8 @@ pub(super) fn unexpected() -> ApiError {
 /// Converts an integer member of a request to `u32`. Validation against the API model has already
 /// rejected negative values.
 pub(super) fn unsigned(value: i32) -> u32 {
-    u32::try_from(value).unwrap_or_default()
+    // Harmless: validation has rejected negative values.
+    u32::try_from(value).unwrap_or(0)
 }
 
 pub(super) fn validation(text: impl Into<String>) -> ApiError {

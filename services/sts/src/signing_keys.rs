@@ -98,6 +98,7 @@ fn unreachable(reason: &str) -> ApiError {
 
 impl SigningKeyCache {
     fn entry(&self, key: CacheKey) -> Arc<ProviderKeys> {
+        // Harmless: the error type is `Infallible`.
         let Ok(entry) = self.providers.get_or_insert_with(&key, || {
             Ok::<_, Infallible>(Arc::new(ProviderKeys {
                 state: Mutex::default(),
@@ -153,7 +154,8 @@ impl ProviderKeys {
         cx.platform.wait(Duration::from_millis(pause_ms)).await;
         let started_ms = cx.platform.unix_ms();
         let fetched = tokio::time::timeout(FETCH_TIMEOUT, fetch_keys(cx, provider)).await;
-        match fetched.unwrap_or_else(|_| Err("it did not respond in time".to_owned())) {
+        let fetched = fetched.map_err(|_| "it did not respond in time".to_owned());
+        match fetched.and_then(|keys| keys) {
             Ok(keys) => {
                 state = FetchState {
                     keys: Arc::new(keys),
@@ -184,8 +186,8 @@ async fn fetch_keys(cx: &Context, provider: &OidcProvider) -> Result<Vec<Jwk>, S
     let url = url.filter(|url| OidcProvider::is_secure_url(url));
     let url = url.ok_or("its discovery document has no jwks_uri with https://")?;
     let set = fetch(cx, provider, url).await?;
-    // A key of an unknown type does not make the others unusable.
     let keys = set["keys"].as_array().ok_or("its key set has no keys")?;
+    // Harmless: a key of an unknown type does not make the others unusable.
     let keys = keys.iter().filter_map(|key| Jwk::deserialize(key).ok());
     let signs = |key: &Jwk| {
         matches!(
@@ -216,6 +218,7 @@ async fn fetch(cx: &Context, provider: &OidcProvider, url: &str) -> Result<Value
         return Err(format!("it responded with {}", response.status()));
     }
     let body = Some(response.body()).filter(|body| body.len() <= DOCUMENT_MAX_BYTES);
+    // Harmless: the next line returns the error.
     let document = body.and_then(|body| hearth_core::json::from_slice(body).ok());
     document.ok_or_else(|| "its response is too large, or is not JSON".to_owned())
 }
