@@ -377,6 +377,26 @@ fn all_things_with_an_arn_have_tags() {
 }
 
 #[test]
+fn an_import_rejects_an_undefined_security_scheme() {
+    let (_, cx) = platform();
+    let import = |scheme: &str| {
+        let document = json!({
+            "openapi": "3.0.1", "info": { "title": "pets" },
+            "paths": { "/pets": { "get": { "security": [{ scheme: [] }] } } },
+            "components": { "securitySchemes": { "key": { "type": "apiKey", "name": "x-api-key" } } },
+        });
+        try_call(
+            &cx,
+            "ImportRestApi",
+            json!({ "body": document.to_string() }),
+        )
+    };
+    assert!(text(import("typo")).contains("The security scheme typo is not defined."));
+    import("key").unwrap();
+    import("NONE").unwrap();
+}
+
+#[test]
 fn an_exported_document_creates_the_same_api() {
     let (_, cx) = platform();
     let document = json!({

@@ -29,7 +29,7 @@ impl OpenApiImporter<'_> {
             let mut method = Entity::from(json!({
                 "httpMethod": name, "operationName": operation["operationId"],
             }));
-            self.authorize(operation, &mut method, definition, known);
+            self.authorize(operation, &mut method, definition, known)?;
             self.request(api, resource, item, operation, &mut method, definition);
             let validator = operation.get("x-amazon-apigateway-request-validator");
             let validator = validator

@@ -1,14 +1,18 @@
 //! Imports an OpenAPI document's security schemes as authorizers.
 
 use hearth_apigateway_shared::openapi::{authorization_type, is_sigv4, security};
+use hearth_kit::Error;
 use serde_json::{Value, json};
 
 use super::{ImportState, OpenApiImporter};
 use crate::definition::RestApiDefinition;
 use crate::entity::{Entity, new_id};
+use crate::errors::bad_request;
 
 const AUTHORIZER: &str = "x-amazon-apigateway-authorizer";
 const AUTH_TYPE: &str = "x-amazon-apigateway-authtype";
+/// The undefined schemes with which SAM exempts a method from the API's default security.
+const OPT_OUTS: [&str; 2] = ["NONE", "api_key_false"];
 
 impl OpenApiImporter<'_> {
     fn schemes(&self) -> &Value {
@@ -58,7 +62,7 @@ impl OpenApiImporter<'_> {
         method: &mut Entity,
         definition: &RestApiDefinition,
         known: &ImportState,
-    ) {
+    ) -> Result<(), Error> {
         method.set("authorizationType", "NONE");
         method.set("apiKeyRequired", false);
         for (name, scopes) in security(self.document, operation) {
@@ -85,6 +89,11 @@ impl OpenApiImporter<'_> {
                 let header = scheme["name"].as_str().unwrap_or_default();
                 let is_key = header.eq_ignore_ascii_case("x-api-key");
                 method.set("apiKeyRequired", is_key || method.is("apiKeyRequired"));
+            } else if !scheme["type"].is_string() && !OPT_OUTS.contains(&name.as_str()) {
+                // Fail the import, because ignoring the scheme would leave the method open.
+                return Err(bad_request(format!(
+                    "The security scheme {name} is not defined. Define it in the document, with a type."
+                )));
             }
         }
         let configured = authorization_type(operation);
@@ -92,5 +101,6 @@ impl OpenApiImporter<'_> {
             method.set("authorizationType", kind);
             method.set("authorizerId", Value::Null);
         }
+        Ok(())
     }
 }
