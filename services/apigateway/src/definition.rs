@@ -18,22 +18,16 @@ pub(crate) struct RestApiDefinition {
     /// The resources by id.
     pub(crate) resources: BTreeMap<String, Resource>,
     /// The models by name.
-    #[serde(default)]
     pub(crate) models: BTreeMap<String, Entity>,
     /// The request validators by id.
-    #[serde(default)]
     pub(crate) validators: BTreeMap<String, Entity>,
     /// The authorizers by id.
-    #[serde(default)]
     pub(crate) authorizers: BTreeMap<String, Entity>,
     /// The gateway responses that differ from the default, by type.
-    #[serde(default)]
     pub(crate) responses: BTreeMap<String, Entity>,
     /// The documentation parts by id.
-    #[serde(default)]
     pub(crate) documentation: BTreeMap<String, Entity>,
     /// The versions of the documentation by name.
-    #[serde(default)]
     pub(crate) documentation_versions: BTreeMap<String, Entity>,
 }
 
@@ -44,10 +38,8 @@ pub(crate) struct Resource {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) parent: Option<String>,
     /// The path segment. The root has none.
-    #[serde(default)]
     pub(crate) part: String,
     /// The methods by name, with their responses and integrations.
-    #[serde(default)]
     pub(crate) methods: BTreeMap<String, Entity>,
 }
 

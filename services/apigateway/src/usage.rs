@@ -42,7 +42,6 @@ pub(crate) struct KeyUsage {
     days: BTreeMap<i64, i64>,
     /// The number of extra requests that UpdateUsage granted beyond the quota, and the first day of
     /// the quota period that they apply to.
-    #[serde(default)]
     extra: (i64, i64),
 }
 

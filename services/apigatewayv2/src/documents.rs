@@ -72,7 +72,6 @@ impl WatchedDocument for Stage {
 pub(crate) struct Domain {
     pub(crate) members: MemberMap,
     /// The mappings by their IDs.
-    #[serde(default)]
     pub(crate) mappings: BTreeMap<String, MemberMap>,
 }
 

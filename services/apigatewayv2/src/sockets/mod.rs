@@ -29,7 +29,7 @@ use crate::frontend::integration::call_function;
 use crate::frontend::mapping::{expand, part_of_body};
 use crate::frontend::request::{ClientIdentity, RoutedRequest};
 use crate::frontend::{authorizer, error_response, program_of};
-use crate::program::{CompiledDeployment, Integration, Route, RouteAuthorization};
+use crate::program::{CompiledDeployment, Integration, Route};
 use crate::settings::StageView;
 
 /// The maximum number of messages processed concurrently per connection. The limit is Hearth's own.
@@ -193,10 +193,7 @@ async fn on_message(cx: &Context, connection: &Connection, message: Message) -> 
     let named = program
         .find_by_key(&key)
         .filter(|route| is_message_route(&route.key));
-    let route = named.or_else(|| program.find_by_key("$default"));
-    // Reject messages for a route with an authorizer, because only `$connect` can authorize a
-    // client. Such routes exist because earlier releases accepted them.
-    let Some(route) = route.filter(|route| matches!(route.access, RouteAuthorization::Open)) else {
+    let Some(route) = named.or_else(|| program.find_by_key("$default")) else {
         return rejected("Forbidden");
     };
     if !stage.admits(&route.key, cx.platform.unix_ms()) {
