@@ -120,7 +120,6 @@ impl OperationRun<'_> {
 
     /// Returns the resources as they are stored.
     pub(crate) fn resources(&self) -> MutexGuard<'_, BTreeMap<String, Resource>> {
-        // A poisoned lock is safe to use, because no step leaves the resource map partly updated.
         self.resources.lock()
     }
 

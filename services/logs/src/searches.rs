@@ -18,7 +18,7 @@ use hearth_kit::{Context, page};
 use hearth_logstore::page::EventPosition;
 use hearth_logstore::selection::StreamSelection;
 use hearth_node::blocking;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tracing::warn;
 
@@ -69,13 +69,9 @@ pub(super) struct LocalQueries {
     added: Notify,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 impl LocalQuery {
     fn status(&self) -> QueryState {
-        locked(&self.progress).status
+        self.progress.lock().status
     }
 }
 
@@ -90,11 +86,11 @@ impl LocalQueries {
         params: &QueryParams,
         status: QueryState,
     ) -> QueryProgress {
-        let mut all = locked(&self.all);
+        let mut all = self.all.lock();
         let mut known = all.iter();
         let known = known.find(|one| one.id == id && one.account == *account);
         if let Some(known) = known {
-            return locked(&known.progress).clone();
+            return known.progress.lock().clone();
         }
         let progress = QueryProgress {
             status: match status {
@@ -118,22 +114,22 @@ impl LocalQueries {
 
     /// Stops a query that runs here.
     pub(super) fn stop(&self, account: &AccountId, id: &str) {
-        let all = locked(&self.all);
+        let all = self.all.lock();
         let mut known = all.iter();
         if let Some(known) = known.find(|one| one.id == id && one.account == *account) {
-            locked(&known.progress).status = QueryState::Cancelled;
+            known.progress.lock().status = QueryState::Cancelled;
         }
     }
 
     /// Returns the next waiting query.
     fn next(&self) -> Option<Arc<LocalQuery>> {
-        let all = locked(&self.all);
+        let all = self.all.lock();
         let mut all = all.iter();
         let next = all
             .find(|one| one.status() == QueryState::Scheduled)
             .cloned();
         if let Some(next) = &next {
-            locked(&next.progress).status = QueryState::Running;
+            next.progress.lock().status = QueryState::Running;
         }
         next
     }
@@ -141,7 +137,7 @@ impl LocalQueries {
 
 /// Evicts the oldest completed queries if there are too many results.
 fn evict_oldest(all: &mut Vec<Arc<LocalQuery>>) {
-    let size = |one: &Arc<LocalQuery>| locked(&one.progress).size;
+    let size = |one: &Arc<LocalQuery>| one.progress.lock().size;
     let mut sum: usize = all.iter().map(size).sum();
     while all.len() > RETAINED_MAX || sum > RETAINED_MAX_BYTES {
         let Some(oldest) = all.iter().position(|one| one.status().is_finished()) else {
@@ -181,7 +177,7 @@ async fn search(cx: Context, search: Arc<LocalQuery>) {
         }
     };
     {
-        let mut progress = locked(&search.progress);
+        let mut progress = search.progress.lock();
         if progress.status == QueryState::Running {
             progress.status = status;
         }
@@ -258,7 +254,7 @@ async fn run(cx: &Context, search: &Arc<LocalQuery>) -> Result<QueryState, ApiEr
     let finished = finishing.await;
     let (results, size) =
         finished.map_err(|error| ApiError::internal_failure(error.to_string()))?;
-    let mut progress = locked(&search.progress);
+    let mut progress = search.progress.lock();
     (progress.results, progress.size) = (Arc::new(results), size);
     Ok(QueryState::Complete)
 }
@@ -293,7 +289,7 @@ async fn read(
 
 /// Records the progress of a run. Returns `false` if the query was stopped.
 fn record_progress(search: &LocalQuery, run: &QueryRun, scanned: usize, bytes: usize) -> bool {
-    let mut progress = locked(&search.progress);
+    let mut progress = search.progress.lock();
     progress.matched = run.matched();
     progress.scanned += scanned;
     progress.bytes += bytes;

@@ -16,7 +16,7 @@ use hearth_kit::Context;
 use hearth_node::slots::Slots;
 use http::Request;
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::Deserialize as _;
 use serde_json::Value;
 use tokio::sync::Semaphore;
@@ -87,10 +87,6 @@ impl FetchState {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 fn unreachable(reason: &str) -> ApiError {
     let text = format!("Couldn't retrieve verification key from your identity provider: {reason}");
     ApiError::new(codes::IDP_COMMUNICATION_ERROR, text)
@@ -120,7 +116,7 @@ impl SigningKeyCache {
         let (url, thumbprints) = (provider.url.clone(), provider.thumbprints.clone());
         let entry = self.entry((cx.account().clone(), url, thumbprints));
         let arrived_ms = cx.platform.unix_ms();
-        let state = lock(&entry.state).clone();
+        let state = entry.state.lock().clone();
         if let Some(keys) = state.matching(id, arrived_ms, FRESH_MS) {
             return Ok(keys);
         }
@@ -143,7 +139,7 @@ impl ProviderKeys {
     /// Fetches the keys, unless a fetch has started since `arrived_ms` or has just failed.
     async fn refresh(&self, cx: &Context, provider: &OidcProvider, arrived_ms: u64) -> FetchState {
         let _fetching = self.fetching.lock().await;
-        let (mut state, now_ms) = (lock(&self.state).clone(), cx.platform.unix_ms());
+        let (mut state, now_ms) = (self.state.lock().clone(), cx.platform.unix_ms());
         let failed_ms = state.failure.as_ref().map(|(at_ms, _)| *at_ms);
         if (arrived_ms + 1..=now_ms).contains(&state.fetched_ms)
             || failed_ms.is_some_and(|at_ms| now_ms.abs_diff(at_ms) < FAILURE_PAUSE_MS)
@@ -169,7 +165,7 @@ impl ProviderKeys {
                 state.failure = Some((cx.platform.unix_ms(), reason));
             }
         }
-        lock(&self.state).clone_from(&state);
+        self.state.lock().clone_from(&state);
         state
     }
 }

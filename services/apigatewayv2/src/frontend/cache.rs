@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use hearth_apigateway_shared::authorizer::AuthorizerCache;
 use hearth_apigateway_shared::jwt::IssuerKeyCache;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::settings::Throttle;
 
@@ -18,14 +18,10 @@ pub(crate) struct StageCache {
     tokens: Mutex<HashMap<String, (u64, f64)>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 impl StageCache {
     /// Whether a request may start now. The rule is a token bucket, as on AWS.
     pub(crate) fn admits(&self, route: &str, throttle: Throttle, now_ms: u64) -> bool {
-        let mut tokens = lock(&self.tokens);
+        let mut tokens = self.tokens.lock();
         let max = throttle.burst.max(throttle.rate).max(0.0);
         let (at_ms, left) = tokens.get(route).copied().unwrap_or((now_ms, max));
         let passed_ms = u32::try_from(now_ms.saturating_sub(at_ms)).unwrap_or(u32::MAX);
