@@ -65,7 +65,7 @@ impl AccessLogs {
         if text.len() > LINE_MAX_BYTES {
             text.truncate(text.floor_char_boundary(LINE_MAX_BYTES));
         }
-        let place = (
+        let destination = (
             cx.account().clone(),
             group.to_owned(),
             stream.to_owned(),
@@ -79,7 +79,7 @@ impl AccessLogs {
         }
         waiting.bytes += bytes;
         let line = (cx.platform.unix_ms(), text);
-        waiting.lines.entry(place).or_default().push(line);
+        waiting.lines.entry(destination).or_default().push(line);
     }
 
     /// Sends all buffered lines to their log groups.
@@ -88,13 +88,13 @@ impl AccessLogs {
         if dropped > 0 {
             warn!(dropped, "lines of access logs were dropped");
         }
-        for (place, mut lines) in lines {
+        for (destination, mut lines) in lines {
             // "The log events in the batch must be in chronological order".
             lines.sort_by_key(|(at, _)| *at);
             for batch in batches(lines) {
-                if let Err(error) = put(cx, &place, &batch).await {
+                if let Err(error) = put(cx, &destination, &batch).await {
                     let lines = batch.len();
-                    warn!(group = place.1, lines, %error, "an access log was not written");
+                    warn!(group = destination.1, lines, %error, "an access log was not written");
                 }
             }
         }

@@ -59,23 +59,23 @@ impl<'a> InvokeRequest<'a> {
         &self.arn
     }
 
-    fn with_header_keys(&self, mut facts: ConditionContext) -> ConditionContext {
+    fn with_header_keys(&self, mut condition_keys: ConditionContext) -> ConditionContext {
         for (key, name) in [("aws:referer", REFERER), ("aws:useragent", USER_AGENT)] {
-            facts.declare(key);
+            condition_keys.declare(key);
             if self.headers.contains_key(&name) {
-                facts.add(key, joined(self.headers, &name));
+                condition_keys.add(key, joined(self.headers, &name));
             }
         }
-        facts
+        condition_keys
     }
 
     /// Evaluates a resource policy or an authorizer's policy for an anonymous client.
     pub fn evaluate(&self, policy: &Policy) -> PolicyResult {
         let cx = self.cx;
-        let facts =
+        let condition_keys =
             ConditionContext::for_any_request(cx.caller.source, &cx.region, cx.platform.unix_ms());
-        let facts = self.with_header_keys(facts);
-        let context = facts.context();
+        let condition_keys = self.with_header_keys(condition_keys);
+        let context = condition_keys.context();
         let evaluate = |resource: &str| {
             policy.evaluate(&Request {
                 callers: &[],
@@ -95,8 +95,8 @@ impl<'a> InvokeRequest<'a> {
     /// # Errors
     /// The policies do not allow it.
     pub fn authorize(&self, signer: &Signer, policy: Option<&Policy>) -> Result<(), Error> {
-        let facts = self.with_header_keys(ConditionContext::default());
-        let context = facts.context();
+        let condition_keys = self.with_header_keys(ConditionContext::default());
+        let context = condition_keys.context();
         let mut arns = std::iter::once(&self.arn).chain(&self.normalized_arn);
         arns.try_for_each(|resource| {
             signer.permissions.check_access(&AccessQuery {

@@ -249,9 +249,9 @@ fn validate_claims(
     let claimed = claims.get("scope").or_else(|| claims.get("scp"));
     let claimed = claim_values(claimed);
     let mut claimed = claimed.iter().flat_map(|scopes| scopes.split(' '));
-    let is_let = requirements.scopes.is_empty()
+    let is_allowed = requirements.scopes.is_empty()
         || claimed.any(|claimed| requirements.scopes.iter().any(|one| one == claimed));
-    if is_let {
+    if is_allowed {
         Ok(())
     } else {
         Err(TokenRejection::Scope)

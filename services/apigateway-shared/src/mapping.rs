@@ -22,7 +22,7 @@ pub enum ParameterLocation {
 #[derive(Debug)]
 pub struct Mapping {
     /// The location of the new parameter.
-    pub place: ParameterLocation,
+    pub location: ParameterLocation,
     /// The name of the new parameter.
     pub name: String,
     from: ValueSource,
@@ -88,15 +88,15 @@ impl Mapping {
         ]
         .into_iter()
         .find_map(|begin| to.strip_prefix(begin))?;
-        let (place, name) = to.split_once('.')?;
-        let place = match place {
+        let (location, name) = to.split_once('.')?;
+        let location = match location {
             "header" | "multivalueheader" => ParameterLocation::Header,
             "path" => ParameterLocation::Path,
             "querystring" | "multivaluequerystring" => ParameterLocation::Query,
             _ => return None,
         };
         Some(Self {
-            place,
+            location,
             name: name.to_owned(),
             from: ValueSource::new(from)?,
             body_max_bytes: BODY_READS_MAX_BYTES,
@@ -179,9 +179,9 @@ impl ValueSource {
         // In WebSocket APIs, sources start with `route`.
         let begins = ["method.request.", "route.request.", "integration.response."];
         let rest = begins.iter().find_map(|begin| text.strip_prefix(begin))?;
-        let (place, name) = rest.split_once('.').unwrap_or((rest, ""));
+        let (location, name) = rest.split_once('.').unwrap_or((rest, ""));
         let name_of = name.to_owned();
-        Some(match (place, name) {
+        Some(match (location, name) {
             ("path", _) => Self::Path(name_of),
             ("querystring", _) => Self::Query(name_of, false),
             ("multivaluequerystring", _) => Self::Query(name_of, true),

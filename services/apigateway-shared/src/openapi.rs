@@ -132,8 +132,8 @@ pub fn authorization_type(operation: &Value) -> Option<String> {
 /// <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-swagger-extensions-endpoint-configuration.html>
 pub fn endpoint_configuration(document: &Value) -> Option<&Value> {
     let servers = document["servers"].as_array().into_iter().flatten();
-    let mut places = std::iter::once(document).chain(servers);
-    places.find_map(|place| place.get(ENDPOINT))
+    let mut candidates = std::iter::once(document).chain(servers);
+    candidates.find_map(|candidate| candidate.get(ENDPOINT))
 }
 
 /// Returns the `disableExecuteApiEndpoint` flag of an OpenAPI document, if present. Templates may

@@ -75,8 +75,8 @@ pub(crate) async fn get_documentation_parts(
                 .unwrap_or_default()
                 .to_owned()
         };
-        let place = ["type", "path", "method", "statusCode", "name"].map(of);
-        (format!("{} {id}", place.join(" ")), part)
+        let sort_key = ["type", "path", "method", "statusCode", "name"].map(of);
+        (format!("{} {id}", sort_key.join(" ")), part)
     });
     Ok(page(parts, input.position.as_deref(), input.limit))
 }

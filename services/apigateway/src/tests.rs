@@ -36,17 +36,17 @@ pub(crate) fn call(cx: &Context, operation: &str, input: Value) -> Value {
 /// them.
 fn api(cx: &Context) -> Map<String, Value> {
     let api = call(cx, "CreateRestApi", json!({ "name": "pets" }));
-    let place = json!({
+    let method_ids = json!({
         "restApiId": api["id"], "resourceId": api["rootResourceId"], "httpMethod": "GET",
     });
-    let with = |more: Value| merged(&place, more);
+    let with = |more: Value| merged(&method_ids, more);
     call(
         cx,
         "PutMethod",
         with(json!({ "authorizationType": "NONE" })),
     );
     call(cx, "PutIntegration", with(json!({ "type": "MOCK" })));
-    place.as_object().unwrap().clone()
+    method_ids.as_object().unwrap().clone()
 }
 
 /// Merges the members of two JSON objects.
@@ -162,9 +162,9 @@ fn resources_are_a_tree_without_cycles() {
 #[test]
 fn a_method_refers_to_what_exists() {
     let (_, cx) = platform();
-    let place = Value::from(api(&cx));
+    let method_ids = Value::from(api(&cx));
     let post = merged(
-        &place,
+        &method_ids,
         json!({ "httpMethod": "POST", "authorizationType": "NONE" }),
     );
     for (more, rejection) in [
@@ -199,11 +199,11 @@ fn a_method_refers_to_what_exists() {
         );
     }
     let response = merged(
-        &place,
+        &method_ids,
         json!({ "statusCode": "200", "responseModels": { "application/json": "Empty" } }),
     );
     call(&cx, "PutMethodResponse", response);
-    let shown = call(&cx, "GetMethod", place.clone());
+    let shown = call(&cx, "GetMethod", method_ids.clone());
     assert_eq!(
         shown["methodResponses"]["200"]["responseModels"]["application/json"],
         "Empty"
@@ -214,9 +214,9 @@ fn a_method_refers_to_what_exists() {
     );
     assert_eq!(
         shown["methodIntegration"]["cacheNamespace"],
-        place["resourceId"]
+        method_ids["resourceId"]
     );
-    let broken = merged(&place, json!({ "type": "HTTPS" }));
+    let broken = merged(&method_ids, json!({ "type": "HTTPS" }));
     let rejection = text(try_call(&cx, "PutIntegration", broken));
     assert!(
         rejection.contains("Value 'HTTPS' at 'putIntegrationInput.type'"),
@@ -227,8 +227,8 @@ fn a_method_refers_to_what_exists() {
 #[test]
 fn a_deployment_stays_while_a_stage_serves_it() {
     let (_, cx) = platform();
-    let place = Value::from(api(&cx));
-    let of_api = json!({ "restApiId": place["restApiId"] });
+    let method_ids = Value::from(api(&cx));
+    let of_api = json!({ "restApiId": method_ids["restApiId"] });
     let deployment = call(
         &cx,
         "CreateDeployment",
@@ -283,8 +283,8 @@ fn a_deployment_stays_while_a_stage_serves_it() {
 #[test]
 fn keys_have_one_value_and_plans_serve_stages_that_exist() {
     let (_, cx) = platform();
-    let place = Value::from(api(&cx));
-    let api = &place["restApiId"];
+    let method_ids = Value::from(api(&cx));
+    let api = &method_ids["restApiId"];
     call(
         &cx,
         "CreateDeployment",
@@ -340,8 +340,8 @@ fn keys_have_one_value_and_plans_serve_stages_that_exist() {
 #[test]
 fn all_things_with_an_arn_have_tags() {
     let (_, cx) = platform();
-    let place = Value::from(api(&cx));
-    let api = place["restApiId"].as_str().unwrap();
+    let method_ids = Value::from(api(&cx));
+    let api = method_ids["restApiId"].as_str().unwrap();
     call(
         &cx,
         "CreateDeployment",

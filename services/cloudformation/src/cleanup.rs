@@ -124,7 +124,7 @@ impl OperationRun<'_> {
             "" | "Delete" | "Snapshot" => true,
             // Delete only in a rollback, because a rollback removes only resources that the same
             // operation created.
-            "RetainExceptOnCreate" => self.facts.is_rollback,
+            "RetainExceptOnCreate" => self.stack_info.is_rollback,
             _ => false,
         };
         // Never delete the resources of an import, so that a failed import leaves them as they
@@ -213,7 +213,7 @@ impl OperationRun<'_> {
         };
         let job = ResourceJob {
             cx: self.cx,
-            stack: &self.facts,
+            stack: &self.stack_info,
             logical_id: name,
             kind: &resource.kind,
             token: &resource.token,

@@ -64,7 +64,7 @@ impl OperationRun<'_> {
         }
         let job = ResourceJob {
             cx: self.cx,
-            stack: &self.facts,
+            stack: &self.stack_info,
             logical_id: &change.name,
             kind: change.kind.name,
             token: &change.resource.token,

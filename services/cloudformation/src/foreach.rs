@@ -102,12 +102,12 @@ fn substitute_item(
     budget: &mut LoopBudget,
 ) -> Result<String, String> {
     let (whole, plain) = (format!("${{{identifier}}}"), format!("&{{{identifier}}}"));
-    let places = text.matches(&whole).count() + text.matches(&plain).count();
+    let occurrences = text.matches(&whole).count() + text.matches(&plain).count();
     budget.take(
         0,
-        STRING_BYTES + identifier.len() + text.len() + places * item.len(),
+        STRING_BYTES + identifier.len() + text.len() + occurrences * item.len(),
     )?;
-    if places == 0 {
+    if occurrences == 0 {
         return Ok(text.to_owned());
     }
     let letters: String = item.chars().filter(char::is_ascii_alphanumeric).collect();

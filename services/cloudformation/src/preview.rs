@@ -132,7 +132,7 @@ pub(crate) async fn changes(
         operation,
         template,
         exports: exports.clone(),
-        facts: StackInfo::default(),
+        stack_info: StackInfo::default(),
         resources: Mutex::new(resources.clone()),
         last_event: Default::default(),
     };

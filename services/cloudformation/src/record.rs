@@ -125,7 +125,10 @@ impl OperationRun<'_> {
             physical = with_properties(physical, &change.properties);
         }
         physical.digests = change.digests;
-        physical.entries = Some(ownership::entries(&change.properties, &self.facts.tags));
+        physical.entries = Some(ownership::entries(
+            &change.properties,
+            &self.stack_info.tags,
+        ));
         physical.attempts.clear();
         self.invalidate_predecessors(name, kind, &physical).await?;
         // Both the planned action and the id are needed to detect a replacement, because an update

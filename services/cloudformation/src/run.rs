@@ -40,7 +40,7 @@ pub(crate) struct OperationRun<'a> {
     pub(crate) operation: &'a Operation,
     pub(crate) template: &'a Template,
     pub(crate) exports: BTreeMap<String, String>,
-    pub(crate) facts: StackInfo,
+    pub(crate) stack_info: StackInfo,
     pub(crate) resources: Mutex<BTreeMap<String, Resource>>,
     /// The sequence number of the last stack event. It also encodes the event's time, and keeps
     /// events in order.
@@ -190,7 +190,7 @@ impl OperationRun<'_> {
         let physical = self.physical();
         let scope = self.scope(&physical, false);
         let properties = crate::template::resolve_properties(declared.properties(), &scope)?;
-        let digests = kind.digests(&properties, &self.facts.tags);
+        let digests = kind.digests(&properties, &self.stack_info.tags);
         let mut resource = self.resources().get(name).cloned().unwrap_or_default();
         let planned_action = self.with_external_changes(
             required_action(Some(&resource), kind, &digests),
@@ -326,7 +326,10 @@ impl OperationRun<'_> {
             // may have either the old or the new values.
             (ResourceAction::Update(changed), Some(physical), _) => {
                 physical.invalidate(changed.iter().cloned());
-                physical.add_entries(ownership::entries(&change.properties, &self.facts.tags));
+                physical.add_entries(ownership::entries(
+                    &change.properties,
+                    &self.stack_info.tags,
+                ));
             }
             _ if change.is_interrupted => {}
             _ => {
@@ -381,7 +384,7 @@ impl OperationRun<'_> {
         };
         let mut job = ResourceJob {
             cx,
-            stack: &self.facts,
+            stack: &self.stack_info,
             logical_id: &change.name,
             kind: &change.resource.kind,
             token: &change.resource.token,

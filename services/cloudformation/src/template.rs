@@ -409,11 +409,11 @@ impl Template {
             return Ok(());
         }
         let kinds: Vec<&str> = missing.keys().copied().collect();
-        let places: Vec<String> = missing.into_values().flatten().collect();
+        let locations: Vec<String> = missing.into_values().flatten().collect();
         Err(invalid(format!(
             "Template format error: Unrecognized resource types: [{}]. Hearth does not have them ({}).",
             kinds.join(", "),
-            places.join(", ")
+            locations.join(", ")
         )))
     }
 

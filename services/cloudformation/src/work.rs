@@ -177,7 +177,7 @@ async fn steps(owner: &Context, name: &str, me: &str) -> Result<(), Error> {
             operation,
             template: &template,
             exports: exports::all(owner).await?,
-            facts: StackInfo {
+            stack_info: StackInfo {
                 id: stack.id.clone(),
                 // Strip the token suffix that the stack name of a Cloud Control request has.
                 name: stack.name.split('/').next().unwrap_or_default().to_owned(),

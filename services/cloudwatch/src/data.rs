@@ -192,9 +192,9 @@ impl QueryPlan {
                         .filter(|metric| search.matches_metric(metric)),
                 );
             }
-            let mut places = Vec::new();
+            let mut indexes = Vec::new();
             for metric in metrics.into_iter().take(FOUND_MAX) {
-                places.push(self.sources.len());
+                indexes.push(self.sources.len());
                 let values = metric.dimensions.values().cloned();
                 let label: Vec<String> = values.chain([metric.name.clone()]).collect();
                 let source = MetricSource {
@@ -209,7 +209,7 @@ impl QueryPlan {
                 };
                 self.sources.push((String::new(), source));
             }
-            self.found.push((call, places));
+            self.found.push((call, indexes));
         }
         Ok(())
     }
@@ -258,8 +258,8 @@ pub(crate) async fn evaluate(
     let named = named.filter(|((id, _), _)| !id.is_empty());
     let metrics = named.map(|((id, _), series)| (id.clone(), series.clone()));
     let metrics: BTreeMap<String, Series> = metrics.collect();
-    let found = plan.found.iter().map(|(call, places)| {
-        let series = places.iter().map(|place| all[*place].clone());
+    let found = plan.found.iter().map(|(call, indexes)| {
+        let series = indexes.iter().map(|position| all[*position].clone());
         (call.clone(), series.collect())
     });
     let found: Vec<(Vec<Expression>, Vec<Series>)> = found.collect();
@@ -312,7 +312,7 @@ pub(crate) async fn get_metric_data(
     let skipped = match input.next_token.as_deref() {
         None => 0,
         Some(token) => page::after(token)
-            .and_then(|place| place.parse::<usize>().ok())
+            .and_then(|position| position.parse::<usize>().ok())
             .ok_or_else(|| Error::new(codes::INVALID_NEXT_TOKEN, "The NextToken is invalid."))?,
     };
     let queries = input.metric_data_queries;

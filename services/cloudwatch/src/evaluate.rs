@@ -238,7 +238,7 @@ mod tests {
         values.collect()
     }
 
-    fn terms(
+    fn alarm_settings(
         needed: Option<usize>,
         periods: usize,
         missing: MissingDataTreatment,
@@ -272,8 +272,9 @@ mod tests {
         ] {
             let treatments = ["missing", "ignore", "breaching", "notBreaching"];
             for (name, expected) in treatments.iter().zip(expected) {
-                let terms = terms(Some(needed), 3, MissingDataTreatment::parse(name).unwrap());
-                let verdict = terms.decide(&slots(values));
+                let alarm_settings =
+                    alarm_settings(Some(needed), 3, MissingDataTreatment::parse(name).unwrap());
+                let verdict = alarm_settings.decide(&slots(values));
                 let state = verdict.map(|verdict| verdict.state);
                 assert_eq!(state, expected, "{needed} of 3: {values}, {name}");
             }
@@ -326,13 +327,16 @@ mod tests {
                 "Threshold Crossed: no datapoints were received for 1 period and 1 missing datapoint was treated as [NonBreaching].",
             ),
         ] {
-            let terms = terms(
+            let alarm_settings = alarm_settings(
                 needed,
                 periods,
                 MissingDataTreatment::parse(missing).unwrap(),
             );
-            let verdict = terms.decide(&slots(values)).unwrap();
-            assert_eq!(terms.reason(&verdict, |at| at.to_string()), expected);
+            let verdict = alarm_settings.decide(&slots(values)).unwrap();
+            assert_eq!(
+                alarm_settings.reason(&verdict, |at| at.to_string()),
+                expected
+            );
         }
     }
 }

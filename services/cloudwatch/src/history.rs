@@ -37,10 +37,10 @@ pub(crate) fn record_item(
         summary,
         data: data.to_string(),
     };
-    let place = alarm.items % ITEMS_MAX;
+    let slot = alarm.items % ITEMS_MAX;
     alarm.items += 1;
     plan.write(NewDocument {
-        name: &item_name(name, place),
+        name: &item_name(name, slot),
         value: &item,
         tags: &BTreeMap::new(),
         secret: None,
@@ -49,19 +49,19 @@ pub(crate) fn record_item(
 
 /// Removes the items of an alarm that is about to be deleted.
 pub(crate) async fn delete_history(cx: &Context, name: &str, alarm: &Alarm) -> Result<(), Error> {
-    let places: Vec<u64> = (0..alarm.items.min(ITEMS_MAX)).collect();
-    for part in places.chunks(TRANSACTION_MAX) {
+    let slots: Vec<u64> = (0..alarm.items.min(ITEMS_MAX)).collect();
+    for part in slots.chunks(TRANSACTION_MAX) {
         let mut plan = cx.plan();
-        for place in part {
-            plan.remove::<HistoryRecord>(&item_name(name, *place));
+        for slot in part {
+            plan.remove::<HistoryRecord>(&item_name(name, *slot));
         }
         cx.commit(plan).await?;
     }
     Ok(())
 }
 
-fn item_name(alarm: &str, place: u64) -> String {
-    format!("{alarm}:{place:03}")
+fn item_name(alarm: &str, slot: u64) -> String {
+    format!("{alarm}:{slot:03}")
 }
 
 /// Adds a history item about an action that an alarm ran. Does nothing if the alarm has been

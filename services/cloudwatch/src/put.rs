@@ -47,8 +47,8 @@ pub(crate) async fn put_metric_data(cx: &Context, input: PutMetricDataInput) -> 
     }
     let now_s = cx.platform.unix_ms() / 1_000;
     let points = data.into_iter().enumerate().map(|(index, datum)| {
-        let place = format!("MetricData.member.{}", index + 1);
-        point(&namespace, &place, datum, now_s)
+        let member_path = format!("MetricData.member.{}", index + 1);
+        point(&namespace, &member_path, datum, now_s)
     });
     let points: Vec<Point> = points.collect::<Result<_, _>>()?;
     store::add(cx, &points).await
@@ -57,13 +57,14 @@ pub(crate) async fn put_metric_data(cx: &Context, input: PutMetricDataInput) -> 
 /// Validates the timestamp of a data point, and returns it in seconds at the data point's storage
 /// resolution.
 fn time(
-    place: &str,
+    member_path: &str,
     provided: Option<Timestamp>,
     resolution: Option<i32>,
     now_s: u64,
 ) -> Result<u64, Error> {
     let at_s = provided.map_or(now_s, seconds);
-    let text = |rule: &str| format!("The parameter {place}.Timestamp must specify a time {rule}.");
+    let text =
+        |rule: &str| format!("The parameter {member_path}.Timestamp must specify a time {rule}.");
     if at_s.saturating_add(PAST_S) < now_s {
         return Err(invalid_value(text("within the past two weeks")));
     }
@@ -74,16 +75,26 @@ fn time(
         1 => Ok(at_s),
         60 => Ok(at_s - at_s % MINUTE_S),
         other => Err(invalid_value(format!(
-            "The value {other} for parameter {place}.StorageResolution is invalid."
+            "The value {other} for parameter {member_path}.StorageResolution is invalid."
         ))),
     }
 }
 
-fn point(namespace: &str, place: &str, datum: MetricDatum, now_s: u64) -> Result<Point, Error> {
-    let at_s = time(place, datum.timestamp, datum.storage_resolution, now_s)?;
-    let stats = stats(place, &datum)?;
+fn point(
+    namespace: &str,
+    member_path: &str,
+    datum: MetricDatum,
+    now_s: u64,
+) -> Result<Point, Error> {
+    let at_s = time(
+        member_path,
+        datum.timestamp,
+        datum.storage_resolution,
+        now_s,
+    )?;
+    let stats = stats(member_path, &datum)?;
     if !stats.is_valid() {
-        let text = format!("The values of {place} must be in the range of -2^360 to 2^360.");
+        let text = format!("The values of {member_path} must be in the range of -2^360 to 2^360.");
         return Err(invalid_value(text));
     }
     Ok(Point {
@@ -98,10 +109,10 @@ fn point(namespace: &str, place: &str, datum: MetricDatum, now_s: u64) -> Result
     })
 }
 
-fn stats(place: &str, datum: &MetricDatum) -> Result<Stats, Error> {
+fn stats(member_path: &str, datum: &MetricDatum) -> Result<Stats, Error> {
     let both = |one: &str, other: &str| {
         let text = format!(
-            "The parameters {place}.{one} and {place}.{other} are mutually exclusive and you have specified both."
+            "The parameters {member_path}.{one} and {member_path}.{other} are mutually exclusive and you have specified both."
         );
         invalid_combination(text)
     };
@@ -110,7 +121,7 @@ fn stats(place: &str, datum: &MetricDatum) -> Result<Stats, Error> {
         (Some(_), _, Some(_)) => Err(both("Value", "StatisticValues")),
         (_, Some(_), Some(_)) => Err(both("Values", "StatisticValues")),
         (Some(value), None, None) => Ok(Stats::from_value(value, 1.0)),
-        (None, Some(values), None) => of_values(place, values, datum.counts.as_deref()),
+        (None, Some(values), None) => of_values(member_path, values, datum.counts.as_deref()),
         (None, None, Some(set)) => Ok(Stats::from_statistic_set(
             set.sample_count,
             set.sum,
@@ -118,19 +129,21 @@ fn stats(place: &str, datum: &MetricDatum) -> Result<Stats, Error> {
             set.maximum,
         )),
         (None, None, None) => Err(missing(format!(
-            "At least one of the parameters {place}.Value, {place}.Values or {place}.StatisticValues is required."
+            "At least one of the parameters {member_path}.Value, {member_path}.Values or {member_path}.StatisticValues is required."
         ))),
     }
 }
 
-fn of_values(place: &str, values: &[f64], counts: Option<&[f64]>) -> Result<Stats, Error> {
+fn of_values(member_path: &str, values: &[f64], counts: Option<&[f64]>) -> Result<Stats, Error> {
     if values.is_empty() || values.len() > VALUES_MAX {
-        let text = format!("The collection {place}.Values must have 1 to {VALUES_MAX} values.");
+        let text =
+            format!("The collection {member_path}.Values must have 1 to {VALUES_MAX} values.");
         return Err(invalid_value(text));
     }
     if counts.is_some_and(|counts| counts.len() != values.len()) {
-        let text =
-            format!("The parameters {place}.Values and {place}.Counts must be of the same size.");
+        let text = format!(
+            "The parameters {member_path}.Values and {member_path}.Counts must be of the same size."
+        );
         return Err(Error::new(codes::INVALID_PARAMETER_VALUE, text));
     }
     let mut all = Stats::default();

@@ -127,11 +127,11 @@ impl Statistic {
 }
 
 /// Returns the value at a position among the sorted values.
-fn percentile(bins: &[Bin], place: f64) -> f64 {
+fn percentile(bins: &[Bin], rank: f64) -> f64 {
     let mut passed = 0.0;
     for bin in bins {
         passed += bin.count;
-        if passed >= place {
+        if passed >= rank {
             return bin.value;
         }
     }

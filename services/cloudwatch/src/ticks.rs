@@ -75,7 +75,7 @@ impl TimerSource for Alarm {
 struct MonitoredAlarm {
     found: StoredDocument<Alarm>,
     input: PutMetricAlarmInput,
-    terms: AlarmCondition,
+    condition: AlarmCondition,
     period_s: u64,
 }
 
@@ -125,7 +125,7 @@ impl MonitoredAlarm {
             .inspect_err(|error| warn!(alarm = %found.name, %error, "an alarm cannot be read"))
             .ok()?;
         Some(Self {
-            terms: alarm_condition(&input)
+            condition: alarm_condition(&input)
                 .inspect_err(|error| warn!(alarm = %found.name, %error, "an alarm is invalid"))
                 .ok()?,
             period_s: period_s(&queries(&input)),
@@ -142,7 +142,7 @@ impl MonitoredAlarm {
         let state = &self.found.value.state;
         let is_new = state.value == INSUFFICIENT && self.found.value.changes.is_empty();
         let is_low = matches!(
-            self.terms.comparison,
+            self.condition.comparison,
             Comparison::Below | Comparison::AtMost
         );
         at_s.is_multiple_of(MINUTE_S) || self.period_s < MINUTE_S || (is_new && !is_low)
@@ -150,7 +150,7 @@ impl MonitoredAlarm {
 
     /// Evaluates the alarm. The last period ends at the time of the evaluation.
     async fn evaluate(&self, cx: &Context, at_s: u64, needs_all: bool) -> Result<(), Error> {
-        let count = self.terms.range(self.period_s);
+        let count = self.condition.range(self.period_s);
         let length_s = self.period_s * u64::try_from(count).unwrap_or(u64::MAX);
         let from_s = at_s.saturating_sub(length_s);
         let span = Query {
@@ -169,10 +169,10 @@ impl MonitoredAlarm {
             PeriodValue { at_s, value }
         });
         let slots: Vec<PeriodValue> = slots.collect();
-        let Some(verdict) = self.terms.decide(&slots) else {
+        let Some(verdict) = self.condition.decide(&slots) else {
             return Ok(());
         };
-        let reason = self.terms.reason(&verdict, times::short);
+        let reason = self.condition.reason(&verdict, times::short);
         let data = self.reason_data(cx, &verdict);
         let decide = |alarm: &Alarm| {
             let is_same = alarm.updated_ms == self.found.value.updated_ms;
@@ -204,7 +204,7 @@ impl MonitoredAlarm {
             statistic: self.input.statistic.clone(),
             period: self.period_s,
             recent_datapoints: used.iter().rev().map(|(_, value)| *value).collect(),
-            threshold: self.terms.threshold,
+            threshold: self.condition.threshold,
             evaluated_datapoints: evaluated.collect(),
         }
     }

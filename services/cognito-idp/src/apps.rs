@@ -33,9 +33,9 @@ fn encode_secret(secret: &[u8]) -> String {
         let number = chunk
             .iter()
             .fold(0_u64, |all, byte| (all << 8) | u64::from(*byte));
-        (0..8_u32).rev().map(move |place| {
+        (0..8_u32).rev().map(move |position| {
             // Harmless: five bits always fit.
-            let digit = usize::try_from((number >> (5 * place)) & 31).unwrap_or(0);
+            let digit = usize::try_from((number >> (5 * position)) & 31).unwrap_or(0);
             char::from(DIGITS[digit])
         })
     });
@@ -47,8 +47,8 @@ pub(crate) fn code(secret: &[u8], step: u64) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret);
     let tag = hmac::sign(&key, &step.to_be_bytes());
     let tag = tag.as_ref();
-    let place = usize::from(tag[tag.len() - 1] & 0xf);
-    let digits = tag[place..place + 4].iter();
+    let position = usize::from(tag[tag.len() - 1] & 0xf);
+    let digits = tag[position..position + 4].iter();
     let number = digits.fold(0_u32, |all, byte| (all << 8) | u32::from(*byte));
     format!("{:06}", (number & 0x7fff_ffff) % 1_000_000)
 }

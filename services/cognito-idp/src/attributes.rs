@@ -70,9 +70,9 @@ pub(crate) fn schema(requested: &[Value]) -> Result<Vec<Value>, Error> {
     for one in requested {
         let name = one["Name"].as_str().unwrap_or_default();
         match all.iter().position(|known| known["Name"] == name) {
-            Some(place) => {
+            Some(index) => {
                 for (member, value) in one.as_object().into_iter().flatten() {
-                    all[place][member.as_str()] = value.clone();
+                    all[index][member.as_str()] = value.clone();
                 }
             }
             None => all.push(custom(one)?),

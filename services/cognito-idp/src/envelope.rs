@@ -44,12 +44,12 @@ fn put(message: &mut Vec<u8>, bytes: &[u8]) {
 // Harmless: the cipher's errors have no details, and the caller reports `None`.
 pub(crate) fn message(id: [u8; 16], key: &DataKey, pool: &str, plain: &[u8]) -> Option<Vec<u8>> {
     let aead = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &key.plain).ok()?);
-    let encrypt = |number: u8, facts: &[u8], text: &[u8]| {
+    let encrypt = |number: u8, aad: &[u8], text: &[u8]| {
         let mut nonce = [0; 12];
         nonce[11] = number;
         let mut text = text.to_vec();
         let unique = Nonce::assume_unique_for_key(nonce);
-        let encrypted = aead.seal_in_place_append_tag(unique, Aad::from(facts), &mut text);
+        let encrypted = aead.seal_in_place_append_tag(unique, Aad::from(aad), &mut text);
         encrypted.ok()?;
         Some([&nonce[..], &text].concat())
     };
@@ -66,8 +66,8 @@ pub(crate) fn message(id: [u8; 16], key: &DataKey, pool: &str, plain: &[u8]) -> 
     let proof = encrypt(0, &message, &[])?;
     message.extend(proof);
     let length = u64::try_from(plain.len()).ok()?.to_be_bytes();
-    let facts = [&id[..], BODY, &[0, 0, 0, 1], &length].concat();
-    let encrypted = encrypt(1, &facts, plain)?;
+    let aad = [&id[..], BODY, &[0, 0, 0, 1], &length].concat();
+    let encrypted = encrypt(1, &aad, plain)?;
     let (nonce, content) = encrypted.split_at_checked(12)?;
     message.extend([nonce, &length, content].concat());
     Some(message)

@@ -97,7 +97,7 @@ fn owner(mirror: &Mirror, parts: &Parts) -> Option<AccountId> {
     if let Some((pool, _)) = document_of(parts.uri.path()) {
         return mirror.by_id::<Pool>(pool).map(|(account, _)| account);
     }
-    pages::locate_page(mirror, parts).map(|place| place.account)
+    pages::locate_page(mirror, parts).map(|location| location.account)
 }
 
 pub(crate) fn json_response(status: StatusCode, body: &Value) -> Response<Bytes> {

@@ -70,10 +70,10 @@ pub(crate) fn locate_page(mirror: &Mirror, parts: &Parts) -> Option<PageLocation
     let (label, rest) = host.split_once('.')?;
     let by_prefix = || {
         let region = rest.strip_prefix("auth.")?;
-        let place = found(label, path, String::new())?;
-        let (own, _) = place.pool.split_once('_')?;
+        let location = found(label, path, String::new())?;
+        let (own, _) = location.pool.split_once('_')?;
         let rest = region.strip_prefix(own)?;
-        (rest.is_empty() || rest.starts_with('.')).then_some(place)
+        (rest.is_empty() || rest.starts_with('.')).then_some(location)
     };
     // Match prefix domains before custom domains, so that a custom domain cannot hijack the
     // sign-ins of another pool.
@@ -200,10 +200,10 @@ impl AuthorizeRequest {
 /// Handles a request to a pool's domain.
 pub(crate) async fn serve(cx: &Context, parts: &Parts, body: &Bytes) -> Response<Bytes> {
     let missing = || json_response(StatusCode::NOT_FOUND, &json!({ "error": "not_found" }));
-    let Some(place) = locate_page(cx.platform.mirror(), parts) else {
+    let Some(location) = locate_page(cx.platform.mirror(), parts) else {
         return missing();
     };
-    let home = match PoolContext::from_account(cx, &place.pool).await {
+    let home = match PoolContext::from_account(cx, &location.pool).await {
         Ok(home) => home,
         Err(error) if error.status().is_server_error() => {
             let body = json!({ "error": "server_error" });
@@ -217,12 +217,14 @@ pub(crate) async fn serve(cx: &Context, parts: &Parts, body: &Bytes) -> Response
         Err(_) => return missing(),
     };
     let query = parts.uri.query().unwrap_or_default();
-    match (&parts.method, place.path.as_str()) {
+    match (&parts.method, location.path.as_str()) {
         (&Method::POST, "/oauth2/token") => oauth::token(&home, parts, &form(body)).await,
         (&Method::POST, "/oauth2/revoke") => oauth::revoke(&home, parts, &form(body)).await,
         (&Method::GET | &Method::POST, "/oauth2/userInfo") => oauth::user_info(&home, parts).await,
-        (&Method::GET, "/oauth2/authorize") => redirect(&format!("{}/login?{query}", place.base)),
-        (&Method::GET, "/logout") => logout(&home, &place, query).await,
+        (&Method::GET, "/oauth2/authorize") => {
+            redirect(&format!("{}/login?{query}", location.base))
+        }
+        (&Method::GET, "/logout") => logout(&home, &location, query).await,
         (&Method::GET | &Method::POST, "/login") => {
             let signed_in = login(home, form(query.as_bytes()), parts, body).await;
             signed_in.unwrap_or_else(|error| {
@@ -237,7 +239,7 @@ pub(crate) async fn serve(cx: &Context, parts: &Parts, body: &Bytes) -> Response
 
 /// Handles a logout by redirecting back to the application. The hosted pages keep no browser
 /// session, so there is none to terminate.
-async fn logout(home: &PoolContext, place: &PageLocation, query: &str) -> Response<Bytes> {
+async fn logout(home: &PoolContext, location: &PageLocation, query: &str) -> Response<Bytes> {
     let params = form(query.as_bytes());
     let get = |name: &str| params.get(name).map_or("", String::as_str);
     let app = home.client(get("client_id")).await;
@@ -245,7 +247,7 @@ async fn logout(home: &PoolContext, place: &PageLocation, query: &str) -> Respon
     match app {
         Ok(app) if list_contains(app.settings(), "LogoutURLs", uri) => redirect(uri),
         Ok(_) if !get("redirect_uri").is_empty() => {
-            redirect(&format!("{}/login?{query}", place.base))
+            redirect(&format!("{}/login?{query}", location.base))
         }
         _ => page("Signed out", "", &[]),
     }

@@ -47,7 +47,7 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
     cx: &Context,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Error> {
-    let place = cx
+    let permit = cx
         .part::<HashPermits>()
         .0
         .acquire(cx.account().as_str())
@@ -56,7 +56,7 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
     // disconnects before the task completes.
     let done = blocking::run(move || {
         let done = work();
-        drop(place);
+        drop(permit);
         done
     });
     done.await

@@ -239,8 +239,8 @@ pub(crate) fn random(cx: &Context, characters: &str, length: usize) -> String {
         let mut bytes = [0; 8];
         cx.platform.fill_random(&mut bytes);
         // Harmless: the remainder is less than a `usize` length.
-        let place = usize::try_from(u64::from_le_bytes(bytes) % count).unwrap_or(0);
-        characters.get(place).map_or('0', |byte| char::from(*byte))
+        let index = usize::try_from(u64::from_le_bytes(bytes) % count).unwrap_or(0);
+        characters.get(index).map_or('0', |byte| char::from(*byte))
     };
     (0..length).map(one).collect()
 }

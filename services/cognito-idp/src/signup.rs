@@ -251,7 +251,7 @@ fn simulated_delivery(
         return Ok(details("email", login));
     }
     let bytes = home.simulated_bytes(login)?;
-    let letter = |place: usize| char::from(b'a' + bytes[place] % 26);
+    let letter = |index: usize| char::from(b'a' + bytes[index] % 26);
     Ok(details("email", &format!("{}@{}", letter(0), letter(1))))
 }
 

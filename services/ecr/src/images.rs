@@ -121,12 +121,12 @@ async fn detail(
     name: &str,
     request: ImageIdentifier,
 ) -> Result<ImageDetail, Error> {
-    let place = match (&request.image_digest, &request.image_tag) {
+    let suffix = match (&request.image_digest, &request.image_tag) {
         (Some(digest), _) => format!("@{digest}"),
         (None, Some(tag)) => format!(":{tag}"),
         (None, None) => String::new(),
     };
-    let reference: Result<Reference, _> = format!("{}/{name}{place}", registry(cx)).parse();
+    let reference: Result<Reference, _> = format!("{}/{name}{suffix}", registry(cx)).parse();
     let reference = reference.map_err(|error| {
         let text = format!("Invalid parameter at 'imageIds': {error}");
         Error::new(codes::INVALID_PARAMETER, text)

@@ -261,9 +261,9 @@ pub(super) async fn list_versions(
     let IamKind::Policy { versions, .. } = &policy.kind else {
         return Err(unexpected());
     };
-    let newest_first = versions.keys().rev().zip(0..).map(|(number, place)| {
+    let newest_first = versions.keys().rev().zip(0..).map(|(number, position)| {
         let shown = show::version(&policy, *number, false);
-        (format!("{place:08}"), shown)
+        (format!("{position:08}"), shown)
     });
     let (found, marker) = request.cut(newest_first);
     Ok(ListPolicyVersionsResponse {

@@ -79,11 +79,11 @@ pub(super) fn authorize<'a>(
 fn check(cx: &Context, operation: &Operation, members: &Members) -> Result<(), ApiError> {
     let record = record(directory(cx), &cx.caller, operation, members)?;
     let known = record.as_ref().map(|record| &record.entity);
-    let facts = condition_values(operation.name, members, known);
+    let condition_keys = condition_values(operation.name, members, known);
     let action = format!("iam:{}", operation.name);
     let resource = resource(cx, operation, members);
     let question = AccessQuery {
-        context: &facts.context(),
+        context: &condition_keys.context(),
         ..AccessQuery::new(&action, &resource)
     };
     cx.permissions.check_access(&question)?;
@@ -133,25 +133,25 @@ fn condition_values(
     members: &Members,
     known: Option<&IamEntity>,
 ) -> ConditionContext {
-    let mut facts = ConditionContext::default();
+    let mut condition_keys = ConditionContext::default();
     let text = |name: &str| members.optional(name).filter(|text| !text.is_empty());
     if let Some(policy) = text("PolicyArn") {
-        facts.add("iam:policyarn", policy);
+        condition_keys.add("iam:policyarn", policy);
     }
     if let Some(service) = text("AWSServiceName") {
-        facts.add("iam:awsservicename", service);
+        condition_keys.add("iam:awsservicename", service);
     }
     // For a create request, only the permissions boundary in the request counts, not that of an
     // existing entity with the same name.
     let bounded = known.filter(|_| !operation.starts_with("Create"));
     let boundary = bounded.and_then(|known| known.rights()?.boundary.clone());
     if let Some(boundary) = text("PermissionsBoundary").or(boundary) {
-        facts.add("iam:permissionsboundary", boundary);
+        condition_keys.add("iam:permissionsboundary", boundary);
     }
     if let Some(known) = known {
-        facts.add_resource_tags("iam", &known.tags);
+        condition_keys.add_resource_tags("iam", &known.tags);
     }
-    facts
+    condition_keys
 }
 
 /// Returns the key of the operation's role, group or user. An operation that names both a user and
@@ -323,8 +323,8 @@ mod tests {
             ("CreateRole", json!({}), None),
         ] {
             let members = Members(request.as_object().cloned().unwrap_or_default());
-            let facts = condition_values(operation, &members, Some(&role));
-            let context = facts.context();
+            let condition_keys = condition_values(operation, &members, Some(&role));
+            let context = condition_keys.context();
             let found = context.iter().copied().find(|(name, _)| *name == key);
             assert_eq!(found, expected, "{operation}");
             assert!(context.contains(&("aws:resourcetag/team", "red")));

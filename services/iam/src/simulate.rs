@@ -38,7 +38,7 @@ struct Simulation {
     resource: Option<NamedPolicy>,
     /// The ARN of the simulated caller, which a resource policy must name as its principal.
     caller: String,
-    facts: ConditionContext,
+    condition_keys: ConditionContext,
 }
 
 fn invalid(text: impl Into<String>) -> ApiError {
@@ -179,7 +179,10 @@ impl Simulation {
         // The request's context entries override the principal's condition keys. Keys that are in
         // neither count as absent.
         let is_provided = |key: &str| provided.iter().any(|(name, _)| name == key);
-        let defaults = self.facts.iter().filter(|(key, _)| !is_provided(key));
+        let defaults = self
+            .condition_keys
+            .iter()
+            .filter(|(key, _)| !is_provided(key));
         let context: Vec<_> = defaults
             .chain(provided.iter())
             .chain([(KNOWN, "*")])
@@ -256,7 +259,7 @@ fn for_principal(cx: &Context, arn: &str) -> Result<Simulation, ApiError> {
         );
     }
     if let Some((caller, _)) = cx.platform.identity(account, arn) {
-        simulation.facts =
+        simulation.condition_keys =
             ConditionContext::for_caller(directory, &caller, &cx.region, cx.platform.unix_ms());
     }
     Ok(simulation)

@@ -212,7 +212,7 @@ fn condition_values(
         "AWS_KMS"
     };
     let is_multi_region = needed.address.id.starts_with(MULTI_REGION);
-    let mut facts = vec![
+    let mut condition_keys = vec![
         (
             "kms:calleraccount".to_owned(),
             cx.account().as_str().to_owned(),
@@ -223,11 +223,11 @@ fn condition_values(
         ("kms:multiregion".to_owned(), is_multi_region.to_string()),
     ];
     let alias = needed.address.alias.iter();
-    facts.extend(alias.map(|alias| ("kms:requestalias".to_owned(), alias.clone())));
+    condition_keys.extend(alias.map(|alias| ("kms:requestalias".to_owned(), alias.clone())));
     for (name, value) in &needed.pairs {
         let of = format!("kms:encryptioncontext:{}", name.to_ascii_lowercase());
-        facts.push((of, value.clone()));
-        facts.push(("kms:encryptioncontextkeys".to_owned(), name.clone()));
+        condition_keys.push((of, value.clone()));
+        condition_keys.push(("kms:encryptioncontextkeys".to_owned(), name.clone()));
     }
     let aliases = cx
         .platform
@@ -236,18 +236,18 @@ fn condition_values(
     let aliases = aliases
         .into_iter()
         .filter(|(_, alias)| alias.key_id == needed.address.id);
-    facts.extend(aliases.map(|(name, _)| ("kms:resourcealiases".to_owned(), name)));
+    condition_keys.extend(aliases.map(|(name, _)| ("kms:resourcealiases".to_owned(), name)));
     if key.spec.name() == SYMMETRIC {
-        facts.push(("kms:encryptionalgorithm".to_owned(), SYMMETRIC.to_owned()));
+        condition_keys.push(("kms:encryptionalgorithm".to_owned(), SYMMETRIC.to_owned()));
     }
     let known = [RESOURCE_TAGS, "kms:resourcealiases"];
-    facts.extend(known.map(|key| (KNOWN.to_owned(), key.to_owned())));
+    condition_keys.extend(known.map(|key| (KNOWN.to_owned(), key.to_owned())));
     let tags = view.tags.iter();
-    facts.extend(tags.map(|(tag, value)| {
+    condition_keys.extend(tags.map(|(tag, value)| {
         let name = format!("aws:resourcetag/{}", tag.to_ascii_lowercase());
         (name, value.clone())
     }));
-    facts
+    condition_keys
 }
 
 async fn check_permission(cx: &Context, needed: &RequiredPermission) -> Result<(), Error> {
@@ -257,9 +257,11 @@ async fn check_permission(cx: &Context, needed: &RequiredPermission) -> Result<(
         return Ok(());
     }
     let view = view(address).await?;
-    let facts = condition_values(cx, needed, &view);
-    let facts = facts.iter().map(|(name, value)| (&**name, &**value));
-    let context: Vec<(&str, &str)> = facts.collect();
+    let condition_keys = condition_values(cx, needed, &view);
+    let condition_keys = condition_keys
+        .iter()
+        .map(|(name, value)| (&**name, &**value));
+    let context: Vec<(&str, &str)> = condition_keys.collect();
     let (action, arn) = (format!("kms:{}", needed.action), address.arn());
     let decide = |policy: &Policy| {
         let question = AccessQuery {

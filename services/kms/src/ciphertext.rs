@@ -31,7 +31,7 @@ fn message_key(secret: &[u8], salt: &[u8]) -> Result<LessSafeKey, Unspecified> {
 pub(crate) fn encrypt(
     cx: &Context,
     secret: &[u8],
-    facts: &[u8],
+    aad: &[u8],
     plaintext: &[u8],
 ) -> Result<Vec<u8>, Unspecified> {
     let (mut salt, mut nonce) = ([0; SALT_LEN], [0; NONCE_LEN]);
@@ -40,17 +40,17 @@ pub(crate) fn encrypt(
     let mut text = plaintext.to_vec();
     let key = message_key(secret, &salt)?;
     let unique = Nonce::assume_unique_for_key(nonce);
-    key.seal_in_place_append_tag(unique, Aad::from(facts), &mut text)?;
+    key.seal_in_place_append_tag(unique, Aad::from(aad), &mut text)?;
     Ok([&salt[..], &nonce, &text].concat())
 }
 
 /// Decrypts the result of [`encrypt`].
-pub(crate) fn open(secret: &[u8], facts: &[u8], encrypted: &[u8]) -> Result<Vec<u8>, Unspecified> {
+pub(crate) fn open(secret: &[u8], aad: &[u8], encrypted: &[u8]) -> Result<Vec<u8>, Unspecified> {
     let (salt, rest) = encrypted.split_at_checked(SALT_LEN).ok_or(Unspecified)?;
     let (nonce, text) = rest.split_at_checked(NONCE_LEN).ok_or(Unspecified)?;
     let nonce = Nonce::try_assume_unique_for_key(nonce)?;
     let mut text = text.to_vec();
-    let opened = message_key(secret, salt)?.open_in_place(nonce, Aad::from(facts), &mut text)?;
+    let opened = message_key(secret, salt)?.open_in_place(nonce, Aad::from(aad), &mut text)?;
     let length = opened.len();
     text.truncate(length);
     Ok(text)
@@ -91,9 +91,9 @@ impl BlobHeader {
 
     /// Returns the additional authenticated data of a message.
     fn associated_data(&self, pairs: &EncryptionContext) -> Result<Vec<u8>, Unspecified> {
-        let mut facts = self.bytes()?;
-        serde_json::to_writer(&mut facts, pairs).map_err(|_| Unspecified)?;
-        Ok(facts)
+        let mut aad = self.bytes()?;
+        serde_json::to_writer(&mut aad, pairs).map_err(|_| Unspecified)?;
+        Ok(aad)
     }
 
     /// Encrypts a message to a blob.

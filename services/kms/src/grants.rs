@@ -314,11 +314,11 @@ pub(crate) async fn with_grants(
             "CreateGrant" => is_within(&definition, &needed.made),
             _ => !WITH_CONTEXT.contains(&operation) || holds(&limits, &needed.pairs),
         };
-        let is_let = is_held && definition.operations.iter().any(|one| one == operation);
+        let is_allowed = is_held && definition.operations.iter().any(|one| one == operation);
         let is_retired = operation == "RetireGrant";
         // AWS on a grant's source ARN constraint: "It does not apply to RetireGrant operation."
         let source = limits.source_arn.filter(|_| !is_retired);
-        let grantee = Some(definition.grantee).filter(|_| is_let);
+        let grantee = Some(definition.grantee).filter(|_| is_allowed);
         for principal in [grantee, definition.retiree.filter(|_| is_retired)] {
             let allowed = principal.map(|one| statement(one, operation, source.clone()));
             policy.statement.extend(allowed);

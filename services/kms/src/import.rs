@@ -164,7 +164,7 @@ fn material_index(
     let known = key.materials.iter().position(|one| one.id == id);
     match known {
         Some(_) if is_new == Some(true) => return Err(wrong()),
-        Some(place) => return Ok(place),
+        Some(index) => return Ok(index),
         None if key.materials.is_empty() => {
             key.materials.push(KeyMaterial::current(id.to_owned()));
             return Ok(0);
@@ -221,8 +221,8 @@ fn import(
     if key.state(now_ms) == KeyLifecycleState::PendingImport {
         key.is_disabled = false;
     }
-    let place = material_index(address, key, &id, input.is_new)?;
-    let one = &mut key.materials[place];
+    let index = material_index(address, key, &id, input.is_new)?;
+    let one = &mut key.materials[index];
     one.is_deleted = false;
     one.expires_ms = input.expires_ms;
     if input.description.is_some() {

@@ -36,13 +36,13 @@ pub(crate) async fn on_thread<T: Send + 'static>(
 
 /// Generates a key pair.
 pub(crate) async fn pair(cx: &Context, kind: MaterialKind) -> Result<DerKeyPair, Error> {
-    let place = if matches!(kind, MaterialKind::Rsa(_)) {
+    let permit = if matches!(kind, MaterialKind::Rsa(_)) {
         Some(RSA.acquire(cx.account().as_str()).await)
     } else {
         None
     };
     let work = move || {
-        let _place = place;
+        let _permit = permit;
         pairs::generate(kind)
     };
     let generated = on_thread(work).await;

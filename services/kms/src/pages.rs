@@ -35,10 +35,10 @@ pub(crate) fn cut<T>(
     limit: usize,
 ) -> Result<(Vec<T>, Option<String>), Error> {
     if let Some(after) = after(marker)? {
-        let place = items
+        let position = items
             .iter()
             .position(|item| name(item) == Some(after.as_str()));
-        items.drain(..place.map_or(items.len(), |place| place + 1));
+        items.drain(..position.map_or(items.len(), |position| position + 1));
     }
     let is_last = items.len() <= limit;
     items.truncate(limit);

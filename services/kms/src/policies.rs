@@ -51,13 +51,13 @@ pub(crate) fn check(address: &KeyRef, text: &str, is_bypassed: bool) -> Result<(
     let caller = &address.home.caller;
     let (own, role) = (caller.arn(), caller.role_arn());
     let callers: Vec<&str> = std::iter::once(&*own).chain(role.as_deref()).collect();
-    let is_let = policy.allows(&Request {
+    let is_allowed = policy.allows(&Request {
         callers: &callers,
         action: "kms:PutKeyPolicy",
         resource: &arn,
         context: &[],
     });
-    if is_let || is_bypassed {
+    if is_allowed || is_bypassed {
         Ok(())
     } else {
         Err(malformed(

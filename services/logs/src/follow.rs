@@ -277,7 +277,7 @@ async fn round(
 ) -> usize {
     let now_ms = cx.platform.unix_ms();
     let day_ago_ms = now_ms.saturating_sub(DAY_MS);
-    workers.retain(|_, place| place.at_ms >= day_ago_ms);
+    workers.retain(|_, position| position.at_ms >= day_ago_ms);
     let request = pb::ReadNewLogEventsRequest {
         account: cx.account().to_string(),
         groups: filters.groups(),
@@ -288,9 +288,9 @@ async fn round(
     while readers.len() > 0 {
         let some = readers.by_ref().take(WORKERS_AT_ONCE);
         let reading = some.map(|reader| {
-            let place = workers.get(&reader.id.0);
+            let position = workers.get(&reader.id.0);
             let request = pb::ReadNewLogEventsRequest {
-                after: place.map_or(0, |place| place.after),
+                after: position.map_or(0, |position| position.after),
                 ..request.clone()
             };
             follow_worker(cx, filters, reader, request)

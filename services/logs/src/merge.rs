@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_without_a_place_is_none() {
+    fn an_event_without_a_position_is_none() {
         let event = |position: &[u8]| pb::LogEvent {
             position: position.to_vec().into(),
             ingested_ms: 7,

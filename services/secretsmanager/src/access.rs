@@ -69,18 +69,18 @@ pub(crate) fn authorize<'a>(
             || names::missing_arn(cx, id),
             |one| documents::arn(&home, one),
         );
-        let mut facts = ConditionContext::default();
+        let mut condition_keys = ConditionContext::default();
         if operation.name == "GetSecretValue"
             && text("VersionId").or_else(|| text("VersionStage")).is_none()
         {
-            facts.add("secretsmanager:versionstage", "AWSCURRENT");
+            condition_keys.add("secretsmanager:versionstage", "AWSCURRENT");
         }
         let action = format!("secretsmanager:{}", operation.name);
         let question = AccessQuery {
             is_own,
             ..AccessQuery::new(&action, &arn)
         };
-        check(cx, question, secret.as_ref(), facts).await?;
+        check(cx, question, secret.as_ref(), condition_keys).await?;
         // "You must also have lambda:InvokeFunction permissions on the rotation function."
         match text("RotationLambdaARN") {
             Some(function) => cx.permissions.check("lambda:InvokeFunction", function),
@@ -96,34 +96,34 @@ pub(crate) async fn check_read(
     id: &str,
     secret: &StoredDocument<Secret>,
 ) -> Result<(), Error> {
-    let mut facts = ConditionContext::default();
-    facts.add("secretsmanager:secretid", id);
-    facts.add("secretsmanager:versionstage", "AWSCURRENT");
+    let mut condition_keys = ConditionContext::default();
+    condition_keys.add("secretsmanager:secretid", id);
+    condition_keys.add("secretsmanager:versionstage", "AWSCURRENT");
     for key in ["secretsmanager:versionid", "aws:requesttag/", "aws:tagkeys"] {
-        facts.declare(key);
+        condition_keys.declare(key);
     }
     let arn = documents::arn(cx, secret);
     let question = AccessQuery::new("secretsmanager:GetSecretValue", &arn);
-    check(cx, question, Some(secret), facts).await
+    check(cx, question, Some(secret), condition_keys).await
 }
 
 async fn check(
     cx: &Context,
     question: AccessQuery<'_>,
     secret: Option<&StoredDocument<Secret>>,
-    mut facts: ConditionContext,
+    mut condition_keys: ConditionContext,
 ) -> Result<(), Error> {
-    facts.add_resource_tags(
+    condition_keys.add_resource_tags(
         "secretsmanager",
         secret.map_or(&Tags::new(), |one| &one.tags),
     );
-    facts.declare("secretsmanager:resource/");
-    facts.declare("secretsmanager:secretprimaryregion");
+    condition_keys.declare("secretsmanager:resource/");
+    condition_keys.declare("secretsmanager:secretprimaryregion");
     let mut policy: Option<Policy> = None;
     if let Some(secret) = secret {
         if let Some(rotation) = &secret.value.rotation {
             let key = "secretsmanager:resource/allowrotationlambdaarn";
-            facts.add(key, rotation.function.as_str());
+            condition_keys.add(key, rotation.function.as_str());
         }
         let home = names::owner_context(cx, question.resource);
         if let Some(found) = home.get::<ResourcePolicy>(&secret.name).await? {
@@ -137,7 +137,7 @@ async fn check(
     }
     cx.permissions.check_access(&AccessQuery {
         policy: policy.as_ref(),
-        context: &facts.context(),
+        context: &condition_keys.context(),
         ..question
     })
 }

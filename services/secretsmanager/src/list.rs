@@ -81,14 +81,14 @@ pub(crate) async fn page(
             Some(_) => query.with_deleted && !secret.is_deleted(now_ms),
         };
         if is_listed && filters::matches(&query.filters, &found, &cx.region) {
-            page.push(place(query.sort_by.as_deref(), &found), found);
+            page.push(sort_key(query.sort_by.as_deref(), &found), found);
         }
     })
     .await?;
     Ok(page.finish())
 }
 
-fn place(sort_by: Option<&str>, found: &StoredDocument<Secret>) -> String {
+fn sort_key(sort_by: Option<&str>, found: &StoredDocument<Secret>) -> String {
     let time = match sort_by {
         Some("name") => return found.name.clone(),
         Some("last-changed-date") => found.value.changed_ms,

@@ -308,8 +308,8 @@ pub(crate) async fn list_secret_version_ids(
     let key = secret.value.kms_key_id.as_deref().unwrap_or(DEFAULT_KEY);
     for (id, version) in &secret.value.versions {
         if with_deprecated || !version.stages.is_empty() {
-            let place = list::by_time(version.created_ms, id);
-            page.push(place, version_entry(id, version, key));
+            let sort_key = list::by_time(version.created_ms, id);
+            page.push(sort_key, version_entry(id, version, key));
         }
     }
     let (versions, next_token) = page.finish();

@@ -33,16 +33,16 @@ pub(super) async fn token(
     let arn = format!("arn:aws:sts::{account}:federated-user/{name}");
     let tags = || pairs(input.tags.as_deref());
     let attributes = validated_attributes(SessionAttributes::asked(tags(), &[], None))?;
-    let mut facts = ConditionContext::default();
-    tags().for_each(|(key, value)| facts.add_request_tag(&key, &value));
+    let mut condition_keys = ConditionContext::default();
+    tags().for_each(|(key, value)| condition_keys.add_request_tag(&key, &value));
     for key in ["aws:resourcetag/", "aws:requesttag/", "aws:tagkeys"] {
-        facts.declare(key);
+        condition_keys.declare(key);
     }
     let has_tags = !attributes.tags.is_empty();
     let tagging = has_tags.then_some("sts:TagSession");
     for action in ["sts:GetFederationToken"].into_iter().chain(tagging) {
         cx.permissions.check_access(&AccessQuery {
-            context: &facts.context(),
+            context: &condition_keys.context(),
             ..AccessQuery::new(action, &arn)
         })?;
     }

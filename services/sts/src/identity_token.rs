@@ -205,13 +205,13 @@ impl<'a> IdentityToken<'a> {
     /// Adds the claims as the condition keys `PROVIDER:CLAIM`.
     pub(crate) fn add_condition_keys(
         &self,
-        facts: &mut ConditionContext,
+        condition_keys: &mut ConditionContext,
         provider: &str,
         audience: &str,
     ) {
         let provider = provider.to_ascii_lowercase();
-        facts.add(format!("{provider}:aud"), self.authorized_party(audience));
-        facts.add(format!("{provider}:oaud"), audience);
+        condition_keys.add(format!("{provider}:aud"), self.authorized_party(audience));
+        condition_keys.add(format!("{provider}:oaud"), audience);
         // A provider at a host such as `aws` must not be able to set keys such as `aws:SourceIp`.
         let is_distinct = provider.contains(['.', ':', '/']);
         let verified = &self.claims["email_verified"];
@@ -225,7 +225,7 @@ impl<'a> IdentityToken<'a> {
             };
             let scalar = (claim.is_boolean() || claim.is_number()).then(|| claim.to_string());
             for value in strings(claim).chain(scalar.as_deref()).filter(|_| is_key) {
-                facts.add(format!("{provider}:{name}"), value);
+                condition_keys.add(format!("{provider}:{name}"), value);
             }
         }
     }

@@ -180,12 +180,12 @@ fn assumable_role(
     let role = role.filter(|_| !is_federated);
     let role = role.ok_or_else(|| denied(ASSUME))?;
     let trust = role.trust.as_ref().ok_or_else(|| denied(ASSUME))?;
-    let facts = condition_values(input, attributes, &role.entity);
+    let condition_keys = condition_values(input, attributes, &role.entity);
     for action in actions(ASSUME, attributes) {
         let question = AccessQuery {
             policy: Some(trust),
             is_own: account == *cx.account(),
-            context: &facts.context(),
+            context: &condition_keys.context(),
             ..AccessQuery::new(action, arn)
         };
         if !cx.permissions.resource_policy_allows(&question) {
@@ -223,27 +223,27 @@ fn condition_values(
     attributes: &SessionAttributes,
     role: &IamEntity,
 ) -> ConditionContext {
-    let mut facts = ConditionContext::default();
+    let mut condition_keys = ConditionContext::default();
     let session = input.role_session_name.as_str();
-    facts.add("sts:rolesessionname", session);
+    condition_keys.add("sts:rolesessionname", session);
     if let Some(id) = &input.external_id {
-        facts.add("sts:externalid", id.as_str());
+        condition_keys.add("sts:externalid", id.as_str());
     }
     if let Some(source) = &attributes.source_identity {
-        facts.add("sts:sourceidentity", source.as_str());
+        condition_keys.add("sts:sourceidentity", source.as_str());
     }
     for tag in input.tags.iter().flatten() {
         let (key, value) = (tag.key.as_str(), tag.value.as_str());
-        facts.add_request_tag(key, value);
+        condition_keys.add_request_tag(key, value);
     }
     for key in input.transitive_tag_keys.iter().flatten() {
-        facts.add("sts:transitivetagkeys", key.as_str());
+        condition_keys.add("sts:transitivetagkeys", key.as_str());
     }
-    facts.add_resource_tags("iam", &role.tags);
+    condition_keys.add_resource_tags("iam", &role.tags);
     for key in ["sts:", "aws:requesttag/", "aws:tagkeys"] {
-        facts.declare(key);
+        condition_keys.declare(key);
     }
-    facts
+    condition_keys
 }
 
 pub(super) fn check_lifetime(
@@ -375,8 +375,8 @@ mod tests {
             },
         };
         let (input, attributes) = (AssumeRoleRequest::default(), SessionAttributes::default());
-        let facts = condition_values(&input, &attributes, &role);
-        let context = facts.context();
+        let condition_keys = condition_values(&input, &attributes, &role);
+        let context = condition_keys.context();
         assert!(context.contains(&("aws:resourcetag/env", "prod")));
         assert!(context.contains(&("iam:resourcetag/env", "prod")));
     }

@@ -61,15 +61,15 @@ pub(super) async fn assume_role(
         role.trust.as_ref().ok_or_else(|| denied(ACTION))?,
         &role.entity,
     );
-    let mut facts = condition_values(request, &identity, &attributes, role);
-    facts.add("sts:rolesessionname", session.as_str());
+    let mut condition_keys = condition_values(request, &identity, &attributes, role);
+    condition_keys.add("sts:rolesessionname", session.as_str());
     match token.permits_role(arn) {
         Some(false) => return Err(invalid("The token's roles claim does not have this role.")),
-        named => facts.add("sts:roleauthorizedbyidp", named.is_some().to_string()),
+        named => condition_keys.add("sts:roleauthorizedbyidp", named.is_some().to_string()),
     }
     let provider_arn = OidcProvider::arn(&account, &identity.provider);
     let trust = statements_for(trust, &[&provider_arn, &identity.provider]);
-    check_trust(&trust, arn, &attributes, &facts)?;
+    check_trust(&trust, arn, &attributes, &condition_keys)?;
 
     let IamKind::Role { max_session_s, .. } = role.kind else {
         return Err(unexpected());
@@ -116,9 +116,9 @@ fn check_trust(
     trust: &Policy,
     role_arn: &str,
     attributes: &SessionAttributes,
-    facts: &ConditionContext,
+    condition_keys: &ConditionContext,
 ) -> Result<(), ApiError> {
-    let context = facts.context();
+    let context = condition_keys.context();
     for action in actions(ACTION, attributes) {
         let request = Request {
             callers: &[],
@@ -173,24 +173,24 @@ fn condition_values(
     role: &IamEntity,
 ) -> ConditionContext {
     let now_ms = request.platform.unix_ms();
-    let mut facts =
+    let mut condition_keys =
         ConditionContext::for_any_request(request.caller.source, &request.region, now_ms);
     let token = identity.token;
-    token.add_condition_keys(&mut facts, &identity.provider, identity.audience);
+    token.add_condition_keys(&mut condition_keys, &identity.provider, identity.audience);
     if let Some(source) = &attributes.source_identity {
-        facts.add("sts:sourceidentity", source.as_str());
+        condition_keys.add("sts:sourceidentity", source.as_str());
     }
     for (key, tag) in &attributes.tags {
-        facts.add_request_tag(key, &tag.value);
+        condition_keys.add_request_tag(key, &tag.value);
         if tag.is_transitive {
-            facts.add("sts:transitivetagkeys", key.as_str());
+            condition_keys.add("sts:transitivetagkeys", key.as_str());
         }
     }
-    facts.add_resource_tags("iam", &role.tags);
+    condition_keys.add_resource_tags("iam", &role.tags);
     for key in ["sts:", "aws:requesttag/", "aws:tagkeys"] {
-        facts.declare(key);
+        condition_keys.declare(key);
     }
-    facts
+    condition_keys
 }
 
 /// Returns the statements of a trust policy that apply to the provider with these names, without

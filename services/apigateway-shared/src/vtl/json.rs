@@ -27,9 +27,9 @@ struct Reader<'h, 't> {
 
 impl Reader<'_, '_> {
     fn syntax_error(&self) -> VtlError {
-        let place = self.cursor.at();
+        let offset = self.cursor.at();
         let text = match self.cursor.peek() {
-            Some(c) => format!("The JSON has an unexpected character ({c}) at byte {place}"),
+            Some(c) => format!("The JSON has an unexpected character ({c}) at byte {offset}"),
             None => "The JSON ends too early".to_owned(),
         };
         VtlError::new(text)

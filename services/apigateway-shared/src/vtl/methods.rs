@@ -63,8 +63,8 @@ pub(super) fn index(heap: &Heap, on: &Value, index: &Value) -> Result<Value, Vtl
     match (on, index) {
         (Value::List(list), Value::Int(position)) => {
             let items = &heap[*list].items;
-            let place = resolve_index(*position, items.len());
-            let item = place.and_then(|place| items.get(place));
+            let index = resolve_index(*position, items.len());
+            let item = index.and_then(|index| items.get(index));
             item.cloned()
                 .ok_or_else(|| out_of_bounds(*position, items.len()))
         }
@@ -87,8 +87,8 @@ pub(super) fn set_index(
         (Value::List(list), Value::Int(position)) => {
             let items = &mut heap[*list].items;
             let length = items.len();
-            let place = resolve_index(*position, length);
-            let item = place.and_then(|place| items.get_mut(place));
+            let index = resolve_index(*position, length);
+            let item = index.and_then(|index| items.get_mut(index));
             *item.ok_or_else(|| out_of_bounds(*position, length))? = value;
         }
         (Value::Map(map), key) => {
@@ -145,8 +145,8 @@ fn query_list(
         ("size" | "length", []) => Value::size(items.len()),
         ("isEmpty", []) => Value::Bool(items.is_empty()),
         ("get", [Value::Int(position)]) => {
-            let place = usize::try_from(*position).ok();
-            let item = place.and_then(|place| items.get(place)).cloned();
+            let index = usize::try_from(*position).ok();
+            let item = index.and_then(|index| items.get(index)).cloned();
             item.ok_or_else(|| out_of_bounds(*position, items.len()))?
         }
         ("contains", [item]) => Value::Bool(find(heap, items, item)?.is_some()),
@@ -183,9 +183,9 @@ fn change_list(
 ) -> Result<Value, VtlError> {
     let length = heap[list].items.len();
     let bounded = |position: &i128, length: usize| {
-        let place = usize::try_from(*position).ok();
-        let place = place.filter(|place| *place < length);
-        place.ok_or_else(|| out_of_bounds(*position, length))
+        let index = usize::try_from(*position).ok();
+        let index = index.filter(|index| *index < length);
+        index.ok_or_else(|| out_of_bounds(*position, length))
     };
     Ok(match (name, arguments) {
         ("add", [item]) => {
@@ -194,10 +194,10 @@ fn change_list(
             Value::Bool(true)
         }
         ("add", [Value::Int(position), item]) => {
-            let place = bounded(position, length + 1)?;
+            let index = bounded(position, length + 1)?;
             heap.spend_entries(1)?;
-            heap.spend(length - place)?;
-            heap[list].items.insert(place, item.clone());
+            heap.spend(length - index)?;
+            heap[list].items.insert(index, item.clone());
             Value::text("")
         }
         ("addAll", [Value::List(others)]) => {
@@ -207,19 +207,19 @@ fn change_list(
             Value::Bool(!others.is_empty())
         }
         ("set", [Value::Int(position), item]) => {
-            let place = bounded(position, length)?;
-            std::mem::replace(&mut heap[list].items[place], item.clone())
+            let index = bounded(position, length)?;
+            std::mem::replace(&mut heap[list].items[index], item.clone())
         }
         ("remove", [Value::Int(position)]) => {
-            let place = bounded(position, length)?;
-            heap.spend(1 + length - place)?;
-            heap[list].items.remove(place)
+            let index = bounded(position, length)?;
+            heap.spend(1 + length - index)?;
+            heap[list].items.remove(index)
         }
         ("remove", [item]) => {
             let found = find(heap, &heap[list].items, item)?;
-            if let Some(place) = found {
-                heap.spend((length - place) / 8)?;
-                heap[list].items.remove(place);
+            if let Some(index) = found {
+                heap.spend((length - index) / 8)?;
+                heap[list].items.remove(index);
             }
             Value::Bool(found.is_some())
         }

@@ -619,7 +619,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_templates_name_their_place() {
+    fn broken_templates_name_their_position() {
         check(&[
             (
                 "a\n#set($x = 'ab')#evaluate('$x.charAt(2)')",

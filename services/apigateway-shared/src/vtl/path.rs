@@ -191,7 +191,7 @@ fn step(
         }
         (Token::Slice(from, to), Value::List(list)) => {
             let items = &heap[*list].items;
-            let bound = |place: i64| index(place, items.len()).unwrap_or(0).min(items.len());
+            let bound = |position: i64| index(position, items.len()).unwrap_or(0).min(items.len());
             let from = from.map_or(0, bound);
             let to = to.map_or(items.len(), bound);
             heap.spend_copies(to.saturating_sub(from))?;

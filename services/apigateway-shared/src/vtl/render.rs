@@ -119,15 +119,15 @@ fn context(heap: &mut Heap, data: &serde_json::Value) -> Result<MapId, VtlError>
 /// Returns the nested map with this name, creating it if needed.
 fn part(
     heap: &mut Heap,
-    place: Option<(MapId, &str)>,
+    parent: Option<(MapId, &str)>,
     data: &serde_json::Value,
 ) -> Result<MapId, VtlError> {
-    if let Some(Value::Map(map)) = place.and_then(|(owner, name)| heap.find(owner, name)) {
+    if let Some(Value::Map(map)) = parent.and_then(|(owner, name)| heap.find(owner, name)) {
         return Ok(map);
     }
     let empty = serde_json::Map::new();
     let map = heap.load_map(data.as_object().unwrap_or(&empty), true)?;
-    if let Some((owner, name)) = place {
+    if let Some((owner, name)) = parent {
         methods::put(heap, owner, Key::text(name), Value::Map(map))?;
     }
     Ok(map)

@@ -45,7 +45,7 @@ pub(super) fn call(
 
 /// Runs the string methods that only inspect the string.
 fn query_method(text: &str, name: &str, arguments: &[Value]) -> Result<Option<Value>, VtlError> {
-    let place =
+    let index_value =
         |byte: Option<usize>| Value::Int(byte.map_or(-1, |byte| units(&text[..byte]) as i128));
     Ok(Some(match (name, arguments) {
         ("length", []) => Value::size(units(text)),
@@ -61,12 +61,12 @@ fn query_method(text: &str, name: &str, arguments: &[Value]) -> Result<Option<Va
         ("compareToIgnoreCase", [Value::Text(other)]) => {
             order(&text.to_lowercase(), &other.to_lowercase())
         }
-        ("indexOf", [Value::Text(part)]) => place(text.find(&**part)),
+        ("indexOf", [Value::Text(part)]) => index_value(text.find(&**part)),
         ("indexOf", [Value::Text(part), Value::Int(from)]) => {
             let from = byte_offset(text, (*from).max(0)).unwrap_or(text.len());
-            place(text[from..].find(&**part).map(|found| from + found))
+            index_value(text[from..].find(&**part).map(|found| from + found))
         }
-        ("lastIndexOf", [Value::Text(part)]) => place(text.rfind(&**part)),
+        ("lastIndexOf", [Value::Text(part)]) => index_value(text.rfind(&**part)),
         ("charAt", [Value::Int(position)]) => {
             let found = byte_offset(text, *position).and_then(|byte| text[byte..].chars().next());
             let found = found.ok_or_else(|| out_of_bounds(*position, text))?;

@@ -346,32 +346,33 @@ async fn bare_api(job: &ResourceJob<'_>, name: &str) -> Result<String, CallError
 
 /// Creates a method with its integration and its responses.
 async fn method(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
-    let place = json!({ "RestApiId": job.property("RestApiId"), "ResourceId": job.property("ResourceId"), "HttpMethod": job.property("HttpMethod") });
-    let with_place = |value: &Value| {
+    let method_ids = json!({ "RestApiId": job.property("RestApiId"), "ResourceId": job.property("ResourceId"), "HttpMethod": job.property("HttpMethod") });
+    let with_ids = |value: &Value| {
         let mut input = value.clone();
-        if let (Value::Object(input), Some(place)) = (&mut input, place.as_object()) {
-            input.extend(place.clone());
+        if let (Value::Object(input), Some(method_ids)) = (&mut input, method_ids.as_object()) {
+            input.extend(method_ids.clone());
         }
         input
     };
     if job.before.is_some() {
-        job.remove(SERVICE, "DeleteMethod", place.clone()).await?;
+        job.remove(SERVICE, "DeleteMethod", method_ids.clone())
+            .await?;
     }
     job.call(
         SERVICE,
         "PutMethod",
-        with_place(&Value::Object(job.properties.clone())),
+        with_ids(&Value::Object(job.properties.clone())),
     )
     .await?;
     let id = job.label(100);
-    job.record_handle(&id, place.clone());
+    job.record_handle(&id, method_ids.clone());
     let list = |value: Option<&Value>| value.and_then(Value::as_array).cloned().unwrap_or_default();
     for response in list(job.property("MethodResponses")) {
-        job.call(SERVICE, "PutMethodResponse", with_place(&response))
+        job.call(SERVICE, "PutMethodResponse", with_ids(&response))
             .await?;
     }
     if let Some(integration) = job.property("Integration") {
-        let mut input = with_place(integration);
+        let mut input = with_ids(integration);
         // `PutIntegration` names two members differently than the CloudFormation properties do.
         input["IntegrationHttpMethod"] = integration
             .get("IntegrationHttpMethod")
@@ -379,11 +380,11 @@ async fn method(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
             .unwrap_or_default();
         job.call(SERVICE, "PutIntegration", input).await?;
         for response in list(integration.get("IntegrationResponses")) {
-            job.call(SERVICE, "PutIntegrationResponse", with_place(&response))
+            job.call(SERVICE, "PutIntegrationResponse", with_ids(&response))
                 .await?;
         }
     }
-    Ok(physical(id, Value::Null, place))
+    Ok(physical(id, Value::Null, method_ids))
 }
 
 async fn gateway_response(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {

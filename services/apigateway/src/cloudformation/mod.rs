@@ -107,8 +107,8 @@ async fn read_method(job: &ResourceJob<'_>) -> Result<Value, CallError> {
 }
 
 async fn read_stage(job: &ResourceJob<'_>) -> Result<Value, CallError> {
-    let place = json!({ "RestApiId": job.property("RestApiId"), "StageName": job.id() });
-    let stage = job.fetch(SERVICE, "GetStage", place, "").await?;
+    let stage_ids = json!({ "RestApiId": job.property("RestApiId"), "StageName": job.id() });
+    let stage = job.fetch(SERVICE, "GetStage", stage_ids, "").await?;
     let setting = |(key, settings): (&String, &Value)| {
         let (path, method) = key.rsplit_once('/').unwrap_or((key, "*"));
         // Normalize resource paths, because templates may write `/` as `~1` and may omit the

@@ -28,19 +28,19 @@ const METHOD_SETTINGS: [(&str, &str); 8] = [
     ("ThrottlingRateLimit", "throttling/rateLimit"),
 ];
 
-/// Reads the API sub-resource that `place` identifies, and patches the properties listed in
+/// Reads the API sub-resource that `ids` identifies, and patches the properties listed in
 /// `desired`. A null value means that the property was removed.
 pub(super) async fn apply(
     job: &ResourceJob<'_>,
     noun: &str,
-    mut place: Value,
+    mut ids: Value,
     desired: &[(&str, Value)],
 ) -> Result<(), CallError> {
     if desired.is_empty() {
         return Ok(());
     }
     let current = job
-        .call(SERVICE, &format!("Get{noun}"), place.clone())
+        .call(SERVICE, &format!("Get{noun}"), ids.clone())
         .await?;
     let mut patch = Patch::default();
     for (property, value) in desired {
@@ -49,8 +49,8 @@ pub(super) async fn apply(
         patch.property(&member, current.get(&member).unwrap_or(&Value::Null), value);
     }
     if !patch.0.is_empty() {
-        place["PatchOperations"] = patch.0.into();
-        job.call(SERVICE, &format!("Update{noun}"), place).await?;
+        ids["PatchOperations"] = patch.0.into();
+        job.call(SERVICE, &format!("Update{noun}"), ids).await?;
     }
     Ok(())
 }

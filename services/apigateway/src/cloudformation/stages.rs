@@ -114,8 +114,8 @@ pub(super) async fn update_deployment(
 ) -> Result<PhysicalResource, CallError> {
     let mut deployment = job.unchanged().await?;
     let desired = patches::changed(job, &["StageDescription", "StageName"]);
-    let place = json!({ "RestApiId": job.property("RestApiId"), "DeploymentId": job.id() });
-    patches::apply(job, "Deployment", place, &desired).await?;
+    let ids = json!({ "RestApiId": job.property("RestApiId"), "DeploymentId": job.id() });
+    patches::apply(job, "Deployment", ids, &desired).await?;
     if job.changed.contains("StageName") {
         let mut stage = stage_in(&job.properties);
         let name = stage["StageName"].clone();

@@ -240,8 +240,8 @@ fn identity(exchange: &Exchange<'_>, authorizer: &Entity) -> Result<Vec<String>,
         .split(',');
     let sources = sources.map(str::trim).filter(|source| !source.is_empty());
     let values = sources.map(|source| {
-        let (place, name) = source.rsplit_once('.').unwrap_or(("", source));
-        let value = match place {
+        let (location, name) = source.rsplit_once('.').unwrap_or(("", source));
+        let value = match location {
             "method.request.header" => exchange.named_header(name),
             "method.request.querystring" => exchange.parameter(name),
             "stageVariables" => exchange.variables.get(name).and_then(Value::as_str),

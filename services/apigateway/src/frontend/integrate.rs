@@ -58,7 +58,7 @@ async fn function(
     // sending the header itself.
     let mut mappings = integration.parameters.iter();
     let tenant = mappings.find(|mapping| {
-        mapping.place == ParameterLocation::Header
+        mapping.location == ParameterLocation::Header
             && mapping.name.eq_ignore_ascii_case(TENANT_HEADER)
     });
     let mapping_input = exchange.mapping_input(&route.parameters, &exchange.context);

@@ -241,7 +241,7 @@ fn request(
         let named = values
             .iter()
             .map(|value| (mapping.name.clone(), value.clone()));
-        match mapping.place {
+        match mapping.location {
             ParameterLocation::Query => query.extend(named),
             ParameterLocation::Path => path.extend(named.map(|(name, value)| (name, value.into()))),
             ParameterLocation::Header => set(&mut headers, mapping, values),
@@ -360,7 +360,7 @@ fn respond(
     for mapping in mapped
         .parameters
         .iter()
-        .filter(|mapping| mapping.place == ParameterLocation::Header)
+        .filter(|mapping| mapping.location == ParameterLocation::Header)
     {
         let values = mapping
             .values(&mapping_input)

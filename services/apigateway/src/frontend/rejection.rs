@@ -171,7 +171,7 @@ impl GatewayRejection {
         let none = Map::new();
         for mapping in mappings
             .iter()
-            .filter(|mapping| mapping.place == ParameterLocation::Header)
+            .filter(|mapping| mapping.location == ParameterLocation::Header)
         {
             let name = HeaderName::try_from(mapping.name.as_str());
             let values = mapping.values(&exchange.mapping_input(&none, &context));

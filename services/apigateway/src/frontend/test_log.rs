@@ -70,8 +70,8 @@ fn address(uri: &str) -> String {
     };
     let mut parts = rest.splitn(3, ':');
     let mut part = || parts.next().unwrap_or_default();
-    let (region, service, place) = (part(), part(), part());
-    let path = place.strip_prefix("path/").unwrap_or_default();
+    let (region, service, resource) = (part(), part(), part());
+    let path = resource.strip_prefix("path/").unwrap_or_default();
     format!("https://{service}.{region}.amazonaws.com/{path}")
 }
 

@@ -99,13 +99,13 @@ pub(super) fn settings<'a>(exchange: &'a Exchange<'_>, route: &Route) -> Option<
 pub(super) fn check(exchange: &mut Exchange<'_>, route: &Route) -> Result<(), GatewayRejection> {
     let now_ms = exchange.cx.platform.unix_ms();
     let (path, method) = (&route.resource.path, exchange.method().to_owned());
-    let place = method_settings_key(exchange, route);
+    let method_key = method_settings_key(exchange, route);
     let of_method = settings(exchange, route).map(|(settings, _)| settings);
     let of_stage = RateLimit::new(of_method, "throttlingRateLimit", "throttlingBurstLimit");
     let (api, stage) = (&exchange.address.api, &exchange.address.stage);
     let meters = exchange.cx.part::<RateLimiters>();
     if let Some(rate) = of_stage
-        && !meters.is_slow_enough(format!("{api}/{stage}/{place}"), rate, now_ms)
+        && !meters.is_slow_enough(format!("{api}/{stage}/{method_key}"), rate, now_ms)
     {
         return Err(GatewayRejection::throttled());
     }
@@ -118,7 +118,7 @@ pub(super) fn check(exchange: &mut Exchange<'_>, route: &Route) -> Result<(), Ga
     let throttle = served.next().and_then(|one| one.get("throttle"));
     let of_method = throttle.and_then(|throttle| throttle.get(format!("{path}/{method}")));
     let (meter, rate) = match RateLimit::new(of_method, "rateLimit", "burstLimit") {
-        Some(rate) => (format!("{key}/{plan_id}/{place}"), Some(rate)),
+        Some(rate) => (format!("{key}/{plan_id}/{method_key}"), Some(rate)),
         None => (
             format!("{key}/{plan_id}"),
             RateLimit::new(plan.get("throttle"), "rateLimit", "burstLimit"),

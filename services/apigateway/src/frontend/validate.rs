@@ -15,8 +15,8 @@ pub(super) fn check(exchange: &Exchange<'_>, route: &Route) -> Result<(), Gatewa
         let parameters = method.map("requestParameters").into_iter().flatten();
         let required = parameters.filter(|(_, is_required)| **is_required == true);
         let missing = required.filter_map(|(parameter, _)| {
-            let (place, name) = parameter.strip_prefix("method.request.")?.split_once('.')?;
-            let is_there = match place {
+            let (location, name) = parameter.strip_prefix("method.request.")?.split_once('.')?;
+            let is_there = match location {
                 "header" => exchange
                     .named_header(name)
                     .is_some_and(|value| !value.is_empty()),

@@ -246,13 +246,15 @@ impl OpenApiExporter<'_> {
             let parts = parameter
                 .strip_prefix("method.request.")
                 .and_then(|rest| rest.split_once('.'));
-            let Some((place, name)) = parts else { continue };
-            let place = if place == "querystring" {
+            let Some((location, name)) = parts else {
+                continue;
+            };
+            let location = if location == "querystring" {
                 "query"
             } else {
-                place
+                location
             };
-            let mut shown = json!({ "name": name, "in": place });
+            let mut shown = json!({ "name": name, "in": location });
             if is_swagger {
                 shown["type"] = "string".into();
                 shown["required"] = is_required.clone();
@@ -399,11 +401,11 @@ fn export_integration(integration: &Entity) -> Value {
 /// grows with the number of names.
 fn in_order(parameters: Option<&Map<String, Value>>) -> Vec<(&String, &Value)> {
     let mut all: Vec<_> = parameters.into_iter().flatten().collect();
-    let places = (all.len() * 4).div_ceil(3).next_power_of_two().max(16);
+    let buckets = (all.len() * 4).div_ceil(3).next_power_of_two().max(16);
     all.sort_by_key(|(name, _)| {
         let add = |hash: u32, unit: u16| hash.wrapping_mul(31).wrapping_add(unit.into());
         let hash = name.encode_utf16().fold(0, add);
-        (hash ^ (hash >> 16)) as usize % places
+        (hash ^ (hash >> 16)) as usize % buckets
     });
     all
 }

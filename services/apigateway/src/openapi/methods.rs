@@ -42,8 +42,8 @@ impl OpenApiImporter<'_> {
             self.method_responses(api, operation, &mut method, definition);
             if let Some(request) = operation.get("x-amazon-apigateway-integration") {
                 let request = resolve(self.document, request).map_err(bad_request)?;
-                let place = format!("'{}' and method '{name}'", definition.path(resource));
-                let integration = integration(request, &name, resource, &place, known);
+                let location = format!("'{}' and method '{name}'", definition.path(resource));
+                let integration = integration(request, &name, resource, &location, known);
                 integrations::check(&integration).map_err(|error| {
                     let text = error.message();
                     bad_request(format!("Errors found during import:\n\tUnable to put integration on '{name}' for resource at path '{}': {text}", definition.path(resource)))
@@ -72,9 +72,9 @@ impl OpenApiImporter<'_> {
         for parameter in of(item).iter().chain(&of(operation)) {
             let parameter = self.resolve_ref(parameter);
             let name = parameter["name"].as_str().unwrap_or_default();
-            let place = match parameter["in"].as_str() {
+            let location = match parameter["in"].as_str() {
                 Some("query") => "querystring",
-                Some(place @ ("header" | "path")) => place,
+                Some(location @ ("header" | "path")) => location,
                 Some("body") => {
                     let model = self.model_of(api, definition, &parameter["schema"]);
                     let types = self.types(operation, "consumes");
@@ -87,7 +87,10 @@ impl OpenApiImporter<'_> {
                 _ => continue,
             };
             let is_required = parameter["required"] == true;
-            parameters.insert(format!("method.request.{place}.{name}"), is_required.into());
+            parameters.insert(
+                format!("method.request.{location}.{name}"),
+                is_required.into(),
+            );
         }
         let body = self.resolve_ref(&operation["requestBody"]);
         for (kind, content) in body["content"].as_object().into_iter().flatten() {
@@ -171,7 +174,7 @@ fn integration(
     request: &Value,
     method: &str,
     resource: &str,
-    place: &str,
+    location: &str,
     known: &mut ImportState,
 ) -> Entity {
     let upper = |member: &str| request[member].as_str().map(str::to_ascii_uppercase);
@@ -186,7 +189,7 @@ fn integration(
         parameters.retain(|name, value| {
             if !value.is_string() {
                 known.warnings.push(format!(
-                    "Invalid format for 'requestParameters'. Expected type string for property '{name}' of resource {place} but got '{value}'"
+                    "Invalid format for 'requestParameters'. Expected type string for property '{name}' of resource {location} but got '{value}'"
                 ));
             }
             value.is_string()

@@ -98,16 +98,16 @@ impl RoutedRequest<'_> {
 
     /// Applies an integration's request mappings. `None` if a value is too long.
     pub(crate) fn change(&mut self, changes: &BTreeMap<String, String>) -> Option<()> {
-        for (place, expression) in changes {
+        for (target, expression) in changes {
             let value = expand(expression, |name| self.variable(name))?;
-            let Some((action, place)) = place.split_once(':') else {
+            let Some((action, target)) = target.split_once(':') else {
                 continue;
             };
-            if let Some(name) = place.strip_prefix("header.") {
+            if let Some(name) = target.strip_prefix("header.") {
                 change_header(&mut self.parts.headers, action, name, &value);
-            } else if let Some(name) = place.strip_prefix("querystring.") {
+            } else if let Some(name) = target.strip_prefix("querystring.") {
                 self.change_query(action, name, &value)?;
-            } else if (action, place) == ("overwrite", "path") {
+            } else if (action, target) == ("overwrite", "path") {
                 let path = format!("/{}", value.trim_start_matches('/'));
                 self.address.path.clone_from(&path);
                 self.address.rest = path;
@@ -162,14 +162,14 @@ impl RoutedRequest<'_> {
                 None => (name == "body").then(|| String::from_utf8_lossy(&body).into_owned()),
             }
         };
-        for (place, expression) in changes {
+        for (target, expression) in changes {
             let value = expand(expression, variable)?;
-            let Some((action, place)) = place.split_once(':') else {
+            let Some((action, target)) = target.split_once(':') else {
                 continue;
             };
-            if let Some(name) = place.strip_prefix("header.") {
+            if let Some(name) = target.strip_prefix("header.") {
                 change_header(response.headers_mut(), action, name, &value);
-            } else if (action, place) == ("overwrite", "statuscode") {
+            } else if (action, target) == ("overwrite", "statuscode") {
                 let status = value.parse().ok().filter(|status| *status >= 200);
                 // Harmless: a mapping to an invalid status leaves the integration's status.
                 let status = status.and_then(|status: u16| StatusCode::from_u16(status).ok());

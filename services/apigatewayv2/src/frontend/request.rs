@@ -62,14 +62,14 @@ impl RoutedRequest<'_> {
     /// Returns the ARN of the route, which the policy of its function names as the source:
     /// `arn:aws:execute-api:REGION:ACCOUNT:API/STAGE/GET/users/{id}`.
     pub(crate) fn source_arn(&self) -> String {
-        let place = match self.route_key.split_once(' ') {
+        let route_path = match self.route_key.split_once(' ') {
             Some(("ANY", path)) => format!("{}{path}", self.parts.method),
             Some((method, path)) => format!("{method}{path}"),
             None => self.route_key.to_owned(),
         };
         let (api, stage) = (&self.address.api.id, &self.stage.name);
         self.cx
-            .arn("execute-api", &format!("{api}/{stage}/{place}"))
+            .arn("execute-api", &format!("{api}/{stage}/{route_path}"))
     }
 
     pub(crate) fn source(&self) -> std::net::IpAddr {

@@ -36,7 +36,7 @@ const RELAYED: HeaderName = HeaderName::from_static("x-hearth-relayed");
 const ERROR_TYPE: HeaderName = HeaderName::from_static("x-amzn-errortype");
 /// The age after which a connection's location document is stale. It leaves a margin, because no
 /// connection is open for more than two hours.
-const PLACE_MAX_MS: u64 = 3 * 3_600_000;
+const LOCATION_MAX_MS: u64 = 3 * 3_600_000;
 /// "WebSocket message payload size: 128 KB".
 const MESSAGE_MAX_BYTES: usize = 128 << 10;
 
@@ -57,7 +57,7 @@ impl Connection {
     /// Creates a connection with a new ID. The ID contains the API and the stage, so a function's
     /// request needs nothing else to locate it.
     pub(super) fn new(cx: &Context, address: &RequestTarget, stage: &str, parts: &Parts) -> Self {
-        let place = format!("{}/{stage}/{}", address.api.id, id(cx, 10));
+        let location = format!("{}/{stage}/{}", address.api.id, id(cx, 10));
         let port = address.port.map(|port| format!(":{port}"));
         // Functions send messages to `https://{domainName}/{stage}`, so that must name the API even
         // if the client named it by a path.
@@ -71,7 +71,7 @@ impl Connection {
             .source
             .map(|source| source.ip.to_canonical().to_string());
         Self {
-            id: URL_SAFE_NO_PAD.encode(place),
+            id: URL_SAFE_NO_PAD.encode(location),
             api: Arc::clone(&address.api),
             stage: stage.to_owned(),
             domain,
@@ -89,9 +89,9 @@ impl Connection {
 
 /// Returns the API and the stage in the ID of a connection.
 pub(crate) fn parse_api_and_stage(id: &str) -> Option<(String, String)> {
-    let place = String::from_utf8(URL_SAFE_NO_PAD.decode(id).ok()?).ok()?;
-    let mut place = place.split('/').map(str::to_owned);
-    Some((place.next()?, place.next()?))
+    let location = String::from_utf8(URL_SAFE_NO_PAD.decode(id).ok()?).ok()?;
+    let mut location = location.split('/').map(str::to_owned);
+    Some((location.next()?, location.next()?))
 }
 
 /// Returns the ID in the path of a request, if the path is a connection path.
@@ -150,7 +150,7 @@ pub(super) async fn open(cx: &Context, connection: &Connection, client: Sender<M
     };
     let connections = cx.part::<OpenConnectionRegistry>();
     connections.all().insert(connection.id.clone(), open);
-    let place = ConnectionLocation {
+    let location = ConnectionLocation {
         gateway: cx.platform.address(),
         connected_ms: connection.connected_ms,
     };
@@ -159,7 +159,7 @@ pub(super) async fn open(cx: &Context, connection: &Connection, client: Sender<M
     };
     let written = plan.write(NewDocument {
         name: &connection.document(),
-        value: &place,
+        value: &location,
         tags: &BTreeMap::new(),
         secret: None,
     });
@@ -182,8 +182,6 @@ pub(super) async fn close(cx: &Context, connection: &Connection) {
 async fn forget(cx: &Context, document: &str) {
     if let Some(mut plan) = cx.attempts().next() {
         plan.remove::<ConnectionLocation>(document);
-        // Ignore errors, because a leftover location document is removed when a later request finds
-        // that the connection is gone.
         let _ = cx.commit(plan).await;
     }
 }
@@ -195,7 +193,7 @@ pub(crate) fn remove_stale_connections(cx: &Context) -> PeriodicTaskFuture<'_> {
         let mut old = Vec::new();
         cx.each::<ConnectionLocation>("", |found| {
             let age_ms = now_ms.saturating_sub(found.value.connected_ms);
-            if age_ms > PLACE_MAX_MS && old.len() < TRANSACTION_MAX {
+            if age_ms > LOCATION_MAX_MS && old.len() < TRANSACTION_MAX {
                 old.push(found.name);
             }
         })
@@ -312,8 +310,8 @@ async fn forward_to_owner(
     if parts.headers.contains_key(&RELAYED) {
         return connection_closed();
     }
-    let place = match cx.get::<ConnectionLocation>(document).await {
-        Ok(Some(place)) => place.value,
+    let location = match cx.get::<ConnectionLocation>(document).await {
+        Ok(Some(location)) => location.value,
         Ok(None) => return connection_closed(),
         Err(error) => {
             let mut response =
@@ -325,12 +323,12 @@ async fn forward_to_owner(
         }
     };
     parts.headers.insert(RELAYED, HeaderValue::from_static("1"));
-    let is_lost = place.gateway == cx.platform.address();
+    let is_lost = location.gateway == cx.platform.address();
     let request = Request::from_parts(parts, body);
     let response = if is_lost {
         return remove_lost_connection(cx, document).await;
     } else {
-        cx.platform.relay(&place.gateway, request).await
+        cx.platform.relay(&location.gateway, request).await
     };
     match response {
         Ok(response) if response.status() == StatusCode::GONE => {

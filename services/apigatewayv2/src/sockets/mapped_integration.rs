@@ -145,8 +145,8 @@ impl Message<'_> {
 
     /// Returns a variable of the expressions that select templates.
     fn variable(&self, name: &str) -> Option<String> {
-        let (place, path) = name.trim_start_matches("route.").split_once('.')?;
-        match place {
+        let (location, path) = name.trim_start_matches("route.").split_once('.')?;
+        match location {
             "context" => {
                 hearth_apigateway_shared::access_log::member(&self.event["requestContext"], path)
             }
@@ -280,7 +280,7 @@ impl Message<'_> {
             // Harmless: the client gets an error if its body is too large for a mapping.
             for value in mapping.values(&mapping_input).ok()? {
                 let name = mapping.name.as_str();
-                match mapping.place {
+                match mapping.location {
                     ParameterLocation::Query => query.push((name.to_owned(), value)),
                     ParameterLocation::Path => uri = uri.replace(&format!("{{{name}}}"), &value),
                     ParameterLocation::Header => {

@@ -254,8 +254,8 @@ async fn run_integration(
         stage.variables.get(name).cloned()
     };
     let uri = expand(&integration.uri, variable).ok_or(IntegrationFailure)?;
-    let place = format!("{}/{}/{}", connection.api.id, connection.stage, route.key);
-    let source_arn = cx.arn("execute-api", &place);
+    let resource = format!("{}/{}/{}", connection.api.id, connection.stage, route.key);
+    let source_arn = cx.arn("execute-api", &resource);
     if let Some(mapped) = &integration.mapped {
         let variables = stage.variables.iter();
         let message = mapped_integration::Message {

@@ -114,7 +114,7 @@ fn remove_shared(expected: &Value, actual: &mut Value, owners: &BTreeSet<String>
 struct DriftChecker {
     /// The context of the stack's role, or of the caller.
     cx: Context,
-    facts: StackInfo,
+    stack_info: StackInfo,
     /// The names of the entries that resources add to shared lists.
     owners: BTreeSet<String>,
 }
@@ -134,7 +134,7 @@ impl DriftChecker {
         };
         Ok(Self {
             cx: requests::role_or_caller_context(cx, stack.settings.role_arn.as_ref())?,
-            facts: StackInfo {
+            stack_info: StackInfo {
                 id: stack.id.clone(),
                 name: stack.name.clone(),
                 tags: stack.current.tags.clone(),
@@ -163,7 +163,7 @@ impl DriftChecker {
             kind.validate(&mut properties, |_| false)?;
             let job = ResourceJob {
                 cx: &self.cx,
-                stack: &self.facts,
+                stack: &self.stack_info,
                 logical_id: name,
                 kind: &resource.kind,
                 token: &resource.token,

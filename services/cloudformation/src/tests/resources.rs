@@ -46,8 +46,8 @@ fn platform() -> (Context, Requests) {
     let seen = Arc::clone(&requests);
     // The fake S3 server returns 200 for every request, so every bucket appears to exist already.
     let memory = InMemoryPlatform::serving(1_000_000, services, move |_, request| {
-        let place = (request.method().clone(), request.uri().to_string());
-        seen.lock().push(place);
+        let request_line = (request.method().clone(), request.uri().to_string());
+        seen.lock().push(request_line);
         Response::new(Bytes::new())
     });
     (memory.context(&"123456789012".parse().unwrap()), requests)

@@ -200,9 +200,9 @@ fn list<T>(
 
 /// Parses an expression with its name. Without `as`, the name is the text of the expression.
 fn named(reader: &mut QueryReader<'_>) -> Result<NamedExpression, QuerySyntaxError> {
-    let place = reader.offset();
+    let start = reader.offset();
     let expression = reader.expression()?;
-    let text = reader.since(place).trim_matches('`').to_owned();
+    let text = reader.since(start).trim_matches('`').to_owned();
     let name = if reader.word("as") {
         reader.name()?
     } else {

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn faulty_queries_are_rejected_with_their_place() {
+    fn invalid_queries_are_rejected_with_their_position() {
         for (query, at, text) in [
             ("fields", 6, "expected a field"),
             ("fields a | nonsense", 11, "unknown command 'nonsense'"),

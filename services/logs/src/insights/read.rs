@@ -127,8 +127,8 @@ impl<'a> QueryReader<'a> {
     }
 
     /// Returns the trimmed text between an offset and the current position.
-    pub(super) fn since(&self, place: usize) -> &'a str {
-        self.text[place..self.at].trim()
+    pub(super) fn since(&self, start: usize) -> &'a str {
+        self.text[start..self.at].trim()
     }
 
     pub(super) fn fault<T>(&self, text: impl Into<String>) -> Result<T, QuerySyntaxError> {
@@ -396,10 +396,10 @@ impl<'a> QueryReader<'a> {
         if word.starts_with(|c: char| c.is_ascii_digit()) {
             return self.number(word);
         }
-        let place = self.offset();
+        let start = self.offset();
         let name = self.name()?;
         if self.rest().starts_with('(') {
-            return self.call(place, &name);
+            return self.call(start, &name);
         }
         Ok(match name.to_ascii_lowercase().as_str() {
             "true" => Expression::Constant(Value::from_flag(true)),
@@ -427,9 +427,9 @@ impl<'a> QueryReader<'a> {
         Ok(found)
     }
 
-    fn call(&mut self, place: usize, name: &str) -> Result<Expression, QuerySyntaxError> {
+    fn call(&mut self, start: usize, name: &str) -> Result<Expression, QuerySyntaxError> {
         let arguments = self.arguments()?;
-        let text = self.since(place);
+        let text = self.since(start);
         // A call whose text matches a column of an earlier `stats` refers to that column. The
         // exception is a top-level call in a later `stats`, which is a new aggregate.
         let is_column = self.aggregates.is_none() || self.depth > 0;
