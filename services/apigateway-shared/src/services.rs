@@ -180,7 +180,7 @@ async fn object(
         ("PUT" | "POST", _) if !key.is_empty() => "s3:PutObject",
         ("DELETE", _) if !key.is_empty() => "s3:DeleteObject",
         (method, _) => {
-            let text = format!("Hearth does not pass {method} on to buckets.");
+            let text = format!("Hearth does not forward {method} requests to buckets.");
             return Err(CallError::new("MethodNotAllowed", text, 405));
         }
     };

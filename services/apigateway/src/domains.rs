@@ -59,7 +59,7 @@ pub(crate) async fn create_domain_name(
         })
     })?;
     if input.mutual_tls_authentication.is_some() {
-        let text = "Hearth does not check the certificates of clients at custom domains.";
+        let text = "Hearth does not support mutual TLS for custom domains.";
         return Err(bad_request(text));
     }
     let domain = new_domain(cx, &name, members)?;
@@ -97,7 +97,7 @@ fn new_domain(cx: &Context, name: &str, members: Map<String, Value>) -> Result<E
     let endpoint = requested_endpoint_config(endpoint.and_then(Value::as_object))?;
     if endpoint["types"] == json!(["PRIVATE"]) || members.contains_key("policy") {
         return Err(bad_request(
-            "Hearth has no private custom domains, and no policies of them.",
+            "Hearth does not support private custom domains or their policies.",
         ));
     }
     let is_edge = endpoint["types"] == json!(["EDGE"]);

@@ -323,7 +323,7 @@ async fn list_resource_requests(
     )
     .await?;
     let (found, next_token) =
-        found.ok_or_else(|| invalid("The next token is not one of this operation."))?;
+        found.ok_or_else(|| invalid("The next token was not returned by this operation."))?;
     Ok(ListResourceRequestsOutput {
         resource_request_status_summaries: Some(found.into_iter().map(event).collect()),
         next_token,

@@ -153,7 +153,7 @@ pub(crate) async fn list_stacks(
         stack.request.is_none() && (filter.is_empty() || filter.contains(&stack.status))
     };
     let mut stacks = page::SortedPage::new(input.next_token.as_deref(), true, PAGE)
-        .ok_or_else(|| invalid("The next token is not one of this operation."))?;
+        .ok_or_else(|| invalid("The next token was not returned by this operation."))?;
     // The newest stacks come first.
     let mut take = |stack: Stack| {
         if is_selected(&stack) {

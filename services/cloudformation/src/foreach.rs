@@ -20,7 +20,7 @@ impl LoopBudget<'_> {
     fn take(&mut self, members: usize, bytes: usize) -> Result<(), String> {
         let left = self.members.checked_sub(members);
         let left = left.filter(|_| self.output.reserve(bytes).is_ok());
-        self.members = left.ok_or("Fn::ForEach makes too large a template")?;
+        self.members = left.ok_or("Fn::ForEach expands to a template that is too large")?;
         Ok(())
     }
 }

@@ -389,9 +389,7 @@ fn substitute(
 /// Rejects a string that nested functions made too long.
 fn check_length(text: &str) -> Result<(), ResolveError> {
     if text.len() > TEXT_MAX_BYTES {
-        Err(wrong(
-            "Template error: Fn::Sub makes a text that is too long",
-        ))
+        Err(wrong("Template error: the result of Fn::Sub is too long"))
     } else {
         Ok(())
     }

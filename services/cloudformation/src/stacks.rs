@@ -68,7 +68,7 @@ pub(crate) fn check_role(cx: &Context, role: Option<&String>) -> Result<(), Erro
             } | Identity::Federated { .. }
         );
         if has_own {
-            let text = "The session has policies of its own. Name a role for the stack (RoleARN).";
+            let text = "The caller has session policies. Specify a role for the stack (RoleARN).";
             return Err(invalid(text));
         }
         return Ok(());

@@ -83,7 +83,7 @@ impl StoredText {
             return Ok(packed);
         }
         let broken =
-            |text: String| Error::internal_failure(format!("A stored template is broken: {text}"));
+            |text: String| Error::internal_failure(format!("A stored template is corrupt: {text}"));
         let packed = STANDARD
             .decode(packed)
             .map_err(|error| broken(error.to_string()))?;

@@ -267,7 +267,9 @@ impl Value {
         match self {
             Self::One(series) => Ok(vec![series]),
             Self::Many(all) => Ok(all),
-            Self::Number(_) | Self::Text(_) => math_error("A time series is needed here."),
+            Self::Number(_) | Self::Text(_) => {
+                math_error("The expression needs a time series as its argument.")
+            }
         }
     }
 
@@ -276,7 +278,9 @@ impl Value {
         match self {
             Self::One(series) => Ok(Self::One(change(&series))),
             Self::Many(all) => Ok(Self::Many(all.iter().map(change).collect())),
-            Self::Number(_) | Self::Text(_) => math_error("A time series is needed here."),
+            Self::Number(_) | Self::Text(_) => {
+                math_error("The expression needs a time series as its argument.")
+            }
         }
     }
 

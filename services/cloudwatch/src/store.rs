@@ -111,7 +111,7 @@ async fn append(cx: &Context, workers: Vec<(NodeId, Client)>, part: &[Point]) ->
             Ok(reply) => {
                 let rejected = reply.get_ref().rejected_count;
                 let text = format!(
-                    "There is no room for {rejected} values of new metrics. Use fewer values of dimensions."
+                    "The metric limit is reached, so {rejected} values of new metrics were rejected. Use fewer dimension values."
                 );
                 return Err(Error::new(codes::LIMIT_EXCEEDED_FAULT, text));
             }

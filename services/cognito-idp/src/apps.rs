@@ -216,7 +216,7 @@ async fn prefer(
 fn check_kinds(is_sms: Option<bool>, is_mail: Option<bool>) -> Result<(), Error> {
     if [is_sms, is_mail].contains(&Some(true)) {
         Err(invalid(
-            "Hearth has authenticator apps as the only second factor.",
+            "Hearth supports only authenticator apps as a second factor.",
         ))
     } else {
         Ok(())

@@ -40,7 +40,7 @@ pub fn query_error(error: Error) -> ApiError {
 /// Returns the error of a gateway that has just started and does not know the request's resource
 /// yet.
 pub(super) fn not_known_yet() -> ApiError {
-    let text = "Not all users, roles and policies are known here yet. Try again.";
+    let text = "This gateway is still loading users, roles and policies. Try again.";
     ApiError::new(codes::SERVICE_UNAVAILABLE, text)
 }
 

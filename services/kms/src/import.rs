@@ -102,7 +102,7 @@ fn unwrap(
     let token =
         token.and_then(|token| hearth_core::json::from_slice::<ImportTokenContent>(&token).ok());
     let token = token.ok_or_else(|| {
-        let text = "The import token is not one of this key.";
+        let text = "The import token does not belong to this key. Call GetParametersForImport.";
         Error::new(codes::INVALID_IMPORT_TOKEN, text)
     })?;
     if token.valid_to_ms <= now_ms {

@@ -125,7 +125,7 @@ impl UsableKey {
     pub(crate) fn secret(&self, material_id: &str) -> Result<Vec<u8>, Error> {
         let secrets = KeySecrets::from_document(&self.found)?;
         let secret = secrets.get(material_id).map(<[u8]>::to_vec);
-        secret.ok_or_else(|| internal_error("The key material is not there."))
+        secret.ok_or_else(|| internal_error("The key material is missing."))
     }
 
     /// Returns the secret bytes that the key uses now. Not to be logged.
@@ -136,7 +136,7 @@ impl UsableKey {
     /// Returns the public key of a pair.
     pub(crate) fn public(&self) -> Result<&Blob, Error> {
         let public = self.found.value.public.as_ref();
-        public.ok_or_else(|| internal_error("The public key is not there."))
+        public.ok_or_else(|| internal_error("The public key is missing."))
     }
 
     /// Encrypts a plaintext.

@@ -52,7 +52,7 @@ pub(super) async fn put(
         .as_deref()
         .is_some_and(|one| one != "CWLI")
     {
-        return Err(invalid("Hearth has the query language CWLI alone."));
+        return Err(invalid("Hearth supports only the query language CWLI."));
     }
     let definition = SavedQuery {
         name: input.name,

@@ -33,11 +33,13 @@ pub(super) async fn create(cx: &Context, input: CreateLogGroupRequest) -> Result
     let name = named(&input.log_group_name)?;
     if input.kms_key_id.is_some() {
         return Err(invalid(
-            "Hearth does not encrypt log groups with keys of their own; leave kmsKeyId out.",
+            "Hearth does not support KMS keys for log groups. Omit kmsKeyId.",
         ));
     }
     if input.log_group_class.is_some_and(|class| class != STANDARD) {
-        return Err(invalid("Hearth has log groups of the class STANDARD only."));
+        return Err(invalid(
+            "Hearth supports only the log group class STANDARD.",
+        ));
     }
     if input.deletion_protection_enabled == Some(true) {
         return Err(invalid(
@@ -173,7 +175,7 @@ pub(super) async fn list(
         || input.log_group_tags.is_some()
     {
         return Err(invalid(
-            "Hearth lists log groups by their names and their class alone.",
+            "Hearth can filter log groups only by name and class.",
         ));
     }
     let scope = TokenScope::account(cx.account());

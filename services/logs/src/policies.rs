@@ -49,7 +49,9 @@ pub(super) async fn put(
     input: PutResourcePolicyRequest,
 ) -> Result<PutResourcePolicyResponse, ApiError> {
     if input.resource_arn.is_some() {
-        return Err(invalid("Hearth has no policies of single log groups."));
+        return Err(invalid(
+            "Hearth does not support policies for a single log group. Omit resourceArn.",
+        ));
     }
     let name = input.policy_name.unwrap_or_default();
     let text = input.policy_document.unwrap_or_default();

@@ -145,7 +145,7 @@ pub(super) async fn start(
         .as_deref()
         .is_some_and(|one| one != "CWLI")
     {
-        return Err(invalid("Hearth has the query language CWLI alone."));
+        return Err(invalid("Hearth supports only the query language CWLI."));
     }
     // Harmless: no event is older than 1970.
     let ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0);

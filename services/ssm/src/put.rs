@@ -189,7 +189,7 @@ pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
 /// Changes or lists the tags of a parameter.
 pub(crate) async fn tags(cx: &Context, request: TagRequest) -> Result<Tags, Error> {
     if request.resource_type.as_deref() != Some("Parameter") {
-        let text = "Hearth has resources of the type Parameter alone.";
+        let text = "Hearth supports only the resource type Parameter.";
         return Err(Error::new(codes::INVALID_RESOURCE_TYPE, text));
     }
     let missing = || Error::new(codes::INVALID_RESOURCE_ID, "");

@@ -192,7 +192,7 @@ fn puts_that_contradict_themselves_are_rejected() {
         (
             json!({"Value": "1", "Type": "String", "Policies": "[{\"Type\": \"Expiration\"}]"}),
             codes::NOT_IMPLEMENTED,
-            "Hearth does not implement policies of parameters.",
+            "Hearth does not support parameter policies.",
         ),
         (
             json!({"Value": "1", "Type": "Text"}),

@@ -122,7 +122,7 @@ pub(crate) fn check_policies(policies: &str) -> Result<(), Error> {
         Ok(policies) if policies.iter().all(serde_json::Map::is_empty) => Ok(()),
         Ok(_) => Err(Error::new(
             codes::NOT_IMPLEMENTED,
-            "Hearth does not implement policies of parameters. Leave out Policies.",
+            "Hearth does not support parameter policies. Omit Policies.",
         )),
         Err(error) => {
             let text = "Policies must be a JSON array of objects.";

@@ -172,7 +172,7 @@ fn assumable_role(
     let role = directory.find(&account, &key);
     let role = role.filter(|role| role.entity.arn(&account) == arn);
     if role.is_none() && !directory.is_complete() {
-        let text = "Not all users, roles and policies are known here yet. Try again.";
+        let text = "This gateway is still loading users, roles and policies. Try again.";
         return Err(ApiError::new(codes::SERVICE_UNAVAILABLE, text));
     }
     // "You cannot call any STS operations except GetCallerIdentity" as a federated user.

@@ -556,7 +556,7 @@ mod tests {
             ),
             (
                 "$ .x",
-                "error: The JSONPath $ .x is broken at character 2 at line 1, column 1",
+                "error: The JSONPath $ .x is invalid at character 2 at line 1, column 1",
             ),
         ] {
             let template = format!("$input.json('{path}')");

@@ -74,7 +74,7 @@ impl Path {
             return Ok(self);
         }
         let message = format!(
-            "The JSONPath {text} is broken at character {}",
+            "The JSONPath {text} is invalid at character {}",
             cursor.at() + 1
         );
         Err(VtlError::new(message))

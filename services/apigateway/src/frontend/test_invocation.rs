@@ -56,7 +56,7 @@ pub(crate) async fn test_invoke_method(
         .ok_or_else(|| missing("Invalid Method identifier specified"))?;
     if route.method.integration.is_streamed {
         return Err(bad_request(
-            "Hearth has no trial of a streamed method. Send a request to a stage.",
+            "Hearth cannot test-invoke a streamed method. Send a request to a stage.",
         ));
     }
     let bare = path.split('?').next().unwrap_or_default();
