@@ -153,7 +153,8 @@ impl Mapping {
                     context: mapping_input.context,
                     stage_variables: mapping_input.variables,
                 });
-                let text = rendered.map(|rendered| rendered.text).unwrap_or_default();
+                // Harmless: a body that cannot be read as JSON has no such member to map.
+                let text = rendered.map_or_else(|_| String::new(), |rendered| rendered.text);
                 Some(text)
                     .filter(|text| !text.is_empty())
                     .into_iter()
