@@ -149,7 +149,9 @@ async fn read(channel: &ClusterChannel, account: &AccountId) -> anyhow::Result<A
         }
     }
     let account = account.clone();
-    Ok(AccountNetworks { account, documents })
+    let networks = AccountNetworks { account, documents };
+    networks.check_readable()?;
+    Ok(networks)
 }
 
 /// Applies a change, and returns the resulting networks.

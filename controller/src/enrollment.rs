@@ -76,6 +76,7 @@ pub(crate) fn secrets_for(roles: &[NodeRole], secrets: &str) -> String {
 /// Returns the major, minor and patch number of a version such as `0.10.2`. A suffix is ignored.
 fn version_numbers(release: &str) -> [u64; 3] {
     let mut parts = release.split(['.', '-', '+']);
+    // Harmless: a part that is no number counts as 0, so the release can only seem older.
     std::array::from_fn(|_| parts.next().and_then(|part| part.parse().ok()).unwrap_or(0))
 }
 

@@ -48,6 +48,7 @@ mod reconcile;
 mod rules;
 mod segments;
 mod shares;
+mod skipped;
 mod start;
 pub mod state;
 mod watch;

@@ -326,7 +326,7 @@ impl Machine for ReplicatedState {
     fn after_apply(&self) {
         let mut pending = self.pending.lock();
         for change in pending.drain(..) {
-            // Ignore a send failure: it only means that no reader is subscribed.
+            // Harmless: no reader is subscribed.
             let _ = self.changes.send(change);
         }
     }

@@ -146,6 +146,7 @@ impl ReplicaChecker {
         count_missing(&referenced, addrs, &query_blob, safe).await
     }
 
+    // Harmless: `None` tells the caller that the controller did not respond.
     fn query_blob(&self, addr: &str, digest: Digest) -> BlobQuery {
         let channel = self.controllers.channel(addr);
         let request = pb::HasBlobRequest {

@@ -186,8 +186,7 @@ impl Controller {
 async fn reason_of(mut fatal: watch::Receiver<Option<String>>) -> String {
     match fatal.wait_for(Option::is_some).await {
         Ok(reason) => reason.clone().unwrap_or_default(),
-        // The channel closed without an error, which means a graceful shutdown. No fatal error can
-        // follow, so never return.
+        // Harmless: the channel closes without a reason only in a graceful shutdown.
         Err(_) => std::future::pending().await,
     }
 }

@@ -49,6 +49,7 @@ impl Freshness {
     fn note_caught_up(&self) {
         let now = self.clock.monotonic_ms();
         self.caught_up_at.store(now, Ordering::Relaxed);
+        // Harmless: it fails only if it is already set.
         let _ = self.caught_up_once.set(());
     }
 

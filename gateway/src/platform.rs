@@ -392,7 +392,7 @@ impl Platform for App {
             self.record_call(&call, &cx.request.id, 200);
         }
         let output = response.inspect_err(|error| failures::note(|| error.log_text()))?;
-        Ok(output.of_call(operation))
+        Ok(output.of_call(operation)?)
     }
 
     fn operation(&self, service: &str, operation: &str) -> Option<&'static Operation> {

@@ -37,6 +37,7 @@ pub fn grpc_code(code: ErrorCode) -> Code {
 /// Returns the error as a gRPC status, with its exact code in the metadata.
 pub fn to_status(error: &Error) -> Status {
     let mut status = Status::new(grpc_code(error.code), error.message.clone());
+    // Harmless: the name of a code is ASCII, so it is valid metadata.
     if let Ok(value) = MetadataValue::try_from(format!("{:?}", error.code)) {
         status.metadata_mut().insert(ERROR_CODE_KEY, value);
     }

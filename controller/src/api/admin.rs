@@ -238,6 +238,7 @@ impl AdminService {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
+        // Harmless: after the timeout, the code below reports what blocks the promotion.
         if let Ok(done) = tokio::time::timeout(JOIN_TIMEOUT, voting).await {
             return done;
         }

@@ -277,8 +277,8 @@ fn management_account(state: &State) -> Option<String> {
         .accounts()
         .filter(has_resources)
         .chain(state.functions.accounts());
-    let mut owners =
-        owners.filter(|id| !id.is_platform() && AccountRecord::read(documents, id).is_none());
+    let has_no_record = |id: &AccountId| matches!(AccountRecord::read(documents, id), Ok(None));
+    let mut owners = owners.filter(|id| !id.is_platform() && has_no_record(id));
     let first = owners.next()?;
     owners
         .all(|other| other == first)

@@ -170,8 +170,8 @@ impl Catalog for CatalogService {
         };
         let read = |m: &ReplicatedState| m.state().documents.query(&AccountId::platform(), &query);
         let documents = self.consensus.read(read).documents.into_iter();
-        let archives =
-            documents.filter_map(|(_, found)| serde_json::to_vec(&found.content.body).ok());
+        let archives = documents
+            .map(|(_, found)| serde_json::to_vec(&found.content.body).expect("a body is JSON"));
         let archives = archives.map(Into::into).collect();
         Ok(Response::new(pb::RuntimeArchivesReply { archives }))
     }

@@ -119,6 +119,7 @@ impl ControlService {
         call: Request<pb::ControlCall>,
     ) -> Result<Response<pb::ControlResponse>, Status> {
         let leader = self.leader.borrow().clone();
+        // Harmless: without the leader's response, this controller responds from its own state.
         if leader.is_none()
             && let Ok(channel) = self.controllers.to_leader_once(&call)
         {
@@ -132,7 +133,8 @@ impl ControlService {
             Some(leader) => {
                 let (reply, response) = oneshot::channel();
                 leader.send(LeaderEvent::Status { reply }).await;
-                response.await.unwrap_or_default()
+                // Harmless: the leader task has stopped, which is the same as having no leader.
+                response.await.unwrap_or_else(|_| Vec::new())
             }
             None => Vec::new(),
         };
@@ -302,6 +304,7 @@ impl ControlService {
         nodes
     }
 
+    // Harmless: `None` is the result, and the status shows that controller as unreachable.
     async fn query_members(&self, addr: &str) -> Option<pb::MembersReply> {
         let channel = self.controllers.channel(addr).ok()?;
         let mut client = ClusterAdminClient::new(channel);

@@ -111,6 +111,7 @@ impl SecretCipher {
         };
         let keys = self.0.get();
         let plain = keys.and_then(|keys| keys.secrets.open(purpose, encrypted));
+        // Harmless: the caller logs the failure. The parser's error could quote a variable.
         let Some(variables) = plain.and_then(|plain| serde_json::from_slice(&plain).ok()) else {
             return false;
         };
@@ -122,7 +123,7 @@ impl SecretCipher {
 
 fn encrypt_secrets_in(request: &mut ControlRequest, vault: &Vault, random: &SharedRandom) {
     let seal = |account: &AccountId, name: &FunctionName, plain: &mut Option<Variables>| {
-        let json = serde_json::to_vec(plain.as_ref()?).ok()?;
+        let json = serde_json::to_vec(plain.as_ref()?).expect("strings are valid JSON");
         let encrypted = vault.encrypt(&purpose(account, name), &json, random)?;
         *plain = None;
         Some(encrypted)

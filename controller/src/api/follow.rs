@@ -304,6 +304,7 @@ impl FollowFeed {
         loop {
             let is_idle = tokio::select! {
                 request = requests.message() => {
+                    // Harmless: the reader has disconnected. It logs the cause and reconnects.
                     let Ok(Some(request)) = request else { return };
                     if let Err(status) = on_request(&following, &mut sent, request) {
                         // Ignore a send failure: it only means that the reader has already

@@ -4,10 +4,10 @@
 
 use hearth_core::ids::AccountId;
 use hearth_core::logs::{GroupName, LogGroup, LogGroupRule};
-use hearth_core::store::{DocumentType as _, Key as DocumentKey};
 use hearth_proto::internal::v1 as pb;
 use tonic::Status;
 
+use crate::skipped::ok_or_warn;
 use crate::state::State;
 
 /// Maximum groups per request.
@@ -37,9 +37,8 @@ fn key(request: pb::LogGroupKey) -> Result<Key, Status> {
 /// Returns the rules of the groups that have any.
 pub(super) fn rules(state: &State, keys: &[Key]) -> pb::LogGroupsReply {
     let known = keys.iter().filter_map(|(account, name)| {
-        let key = DocumentKey::new(LogGroup::KIND, name.as_str());
-        let document = state.documents.get(account, &key)?;
-        let group: LogGroup = document.content.body.read().ok()?;
+        let group = state.documents.read::<LogGroup>(account, name.as_str());
+        let group = ok_or_warn(group, "workers do not get the rules of a log group")??;
         Some(to_proto(account, &group.rule()))
     });
     pb::LogGroupsReply {

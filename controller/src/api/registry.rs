@@ -146,6 +146,7 @@ impl RegistryService {
                     // Ignore a kind of report that this release does not know. It comes from a
                     // worker of a newer release.
                     Ok(Some(pb::WorkerReport { report: None })) => true,
+                    // Harmless: the session closes. The worker logs the cause and reconnects.
                     Ok(None) | Err(_) => false,
                 },
                 () = out.closed() => false,

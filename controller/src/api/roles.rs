@@ -18,6 +18,7 @@ use hearth_proto::internal::v1 as pb;
 
 use crate::keys::SharedKeys;
 use crate::options::IamOptions;
+use crate::skipped::ok_or_warn;
 
 /// Lifetime of role credentials. They are renewed halfway, so a new sandbox gets credentials with
 /// at least half of this time left.
@@ -189,7 +190,10 @@ fn find_trusting_role(documents: &Documents, account: &AccountId, arn: &str) -> 
     let (owner, role) = role_key_from_arn(arn)?;
     let key = Key::new(IamEntity::KIND, role.document());
     let found = documents.get(&owner, &key).filter(|_| owner == *account)?;
-    let role: IamEntity = found.content.body.read().ok()?;
+    let role: IamEntity = ok_or_warn(
+        found.read(&key),
+        "a function gets no credentials for its role",
+    )?;
     let IamKind::Role { trust, .. } = &role.kind else {
         return None;
     };

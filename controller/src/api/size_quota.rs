@@ -49,6 +49,7 @@ impl Operations {
 fn check(machine: &ReplicatedState, command: &Command, capacity: u64) -> Result<()> {
     for growth in growth_of(command, &machine.state().documents) {
         let record = AccountRecord::read(&machine.state().documents, growth.account);
+        let record = record.map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
         let state = record.map(|record| record.state);
         // Deleting a log group writes a tombstone, which the account's deletion removes afterwards.
         if state == Some(AccountState::Deleting)

@@ -95,6 +95,7 @@ impl TrustService {
         ] {
             for id in consensus.read(|m| m.state().nodes.revocations.ids(role.as_str())) {
                 let name = NodeName::new(&self.cluster_id, role, id);
+                // Harmless: no certificate can have an invalid name, so there is nothing to revoke.
                 names.extend(name.ok().map(|name| name.to_string()));
             }
         }

@@ -33,6 +33,7 @@ pub(super) struct StoredBackup {
 impl StoredBackup {
     fn name(&self) -> String {
         let at = OffsetDateTime::from_unix_timestamp(self.taken_at_s).ok();
+        // Harmless: the time is from the clock or from a parsed name, so it can be formatted.
         let at = at.and_then(|at| at.format(TIME).ok()).unwrap_or_default();
         format!("{}-{at}.tar", self.cluster_id)
     }

@@ -45,6 +45,7 @@ pub(super) fn decrypt(metadata: Vec<u8>, vault: Option<&Vault>) -> Option<Vec<u8
     if !metadata.starts_with(PREFIX) {
         return Some(metadata);
     }
+    // Harmless: after `None`, the caller rejects the backup.
     let EncryptedMetadata::<&str> { encrypted, id } = serde_json::from_slice(&metadata).ok()?;
     let mut snapshot = Vec::new();
     for (number, chunk) in encrypted.iter().enumerate() {

@@ -98,6 +98,7 @@ impl BackupReader {
             Err(VerifyError::Digest) => return Err(VerifyError::NoBackup),
             read => read?,
         };
+        // Harmless: a header without a size is rejected below.
         let bytes = tar::Header::from_byte_slice(&block).size().ok();
         let bytes = bytes.filter(|n| *n <= MAX_MANIFEST_BYTES && block == header(MANIFEST, *n));
         let bytes = bytes.ok_or(VerifyError::NoBackup)?;

@@ -87,7 +87,7 @@ impl BackupSchedule {
 
     async fn check(&self, every_s: i64) -> io::Result<()> {
         let (_, newest_s) = self.list().await?;
-        let now_s = i64::try_from(self.service.clock.unix_ms() / 1_000).unwrap_or_default();
+        let now_s = i64::try_from(self.service.clock.unix_ms() / 1_000).unwrap_or(i64::MAX);
         if !self.service.consensus.leadership().is_leader || now_s - newest_s < every_s {
             return Ok(());
         }

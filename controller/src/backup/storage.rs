@@ -106,8 +106,9 @@ impl Download {
                 }
                 return Ok(Some((last, self)));
             };
-            let data = frame.map_err(io::Error::other)?.into_data();
-            self.buffer.extend_from_slice(&data.unwrap_or_default());
+            if let Some(data) = frame.map_err(io::Error::other)?.data_ref() {
+                self.buffer.extend_from_slice(data);
+            }
         }
         let chunk = self.buffer.split_to(PART_CHUNK_BYTES).freeze();
         self.sum.update(&chunk);

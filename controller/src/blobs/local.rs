@@ -115,7 +115,10 @@ impl LocalBlobs {
                 let item = item?;
                 let name = format!("{prefix}{}", item.file_name().to_string_lossy());
                 // Skip a file that was deleted after the directory was read.
-                let Ok(meta) = item.metadata() else { continue };
+                let meta = match item.metadata() {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                    meta => meta?,
+                };
                 if let Some(digest) = Digest::from_hex(&name) {
                     found.push(BlobInfo {
                         digest,

@@ -222,5 +222,5 @@ pub fn in_chunks(content: Bytes) -> BlobStream {
 
 /// Returns the age of a blob at `now`, or zero when the blob's time is in the future.
 pub fn age(info: &BlobInfo, now: SystemTime) -> Duration {
-    now.duration_since(info.modified).unwrap_or_default()
+    now.duration_since(info.modified).unwrap_or(Duration::ZERO)
 }

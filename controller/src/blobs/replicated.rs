@@ -127,6 +127,7 @@ impl ReplicatedBlobs {
 
     /// Fetches a blob from one peer, without verifying its digest. Returns `None` if the peer does
     /// not have the blob or does not respond.
+    // Harmless: the caller tries the other peers, and fails if none sends the blob.
     async fn fetch(&self, address: &str, digest: Digest) -> Option<BlobStream> {
         let request = with_deadline(
             pb::GetBlobRequest {
@@ -181,6 +182,7 @@ impl ReplicatedBlobs {
     }
 
     /// Returns whether a peer has the blob, or `None` if it does not respond.
+    // Harmless: callers distinguish a peer that does not respond from a missing blob.
     async fn has(&self, address: &str, digest: Digest) -> Option<bool> {
         let request = with_deadline(
             pb::HasBlobRequest {
@@ -200,6 +202,7 @@ impl ReplicatedBlobs {
 fn put_parts(start: pb::BlobStart, content: BlobStream) -> PutParts {
     use pb::put_blob_request::Part;
     let chunks = content
+        .inspect_err(|error| tracing::warn!(%error, "a blob cannot be read for a peer"))
         .take_while(|chunk| future::ready(chunk.is_ok()))
         .filter_map(|chunk| future::ready(chunk.ok().map(Part::Chunk)));
     let parts = stream::once(future::ready(Part::Start(start))).chain(chunks);

@@ -34,6 +34,9 @@ pub enum KeyError {
     /// This controller's master key does not decrypt the replicated key ring.
     #[error("the cluster has another master key than this controller: set HEARTH_MASTER_KEY to it")]
     OtherMasterKey,
+    /// The replicated key ring cannot be parsed.
+    #[error(transparent)]
+    UnreadableRing(#[from] hearth_core::store::UnreadableDocument),
     /// A key file cannot be read or written.
     #[error("cannot read or write a key file in the data directory")]
     Io(#[from] io::Error),

@@ -103,11 +103,10 @@ fn ring_key() -> Key {
     Key::new(KeyRing::KIND, KeyRing::NAME)
 }
 
-fn replicated_ring(consensus: &Consensus<ReplicatedState>) -> Option<KeyRing> {
+fn replicated_ring(consensus: &Consensus<ReplicatedState>) -> Result<Option<KeyRing>, KeyError> {
     consensus.read(|machine| {
         let documents = &machine.state().documents;
-        let document = documents.get(&AccountId::platform(), &ring_key())?;
-        document.content.body.read().ok()
+        Ok(documents.read(&AccountId::platform(), KeyRing::NAME)?)
     })
 }
 
@@ -157,7 +156,7 @@ impl KeyKeeper {
         self: &Arc<Self>,
         consensus: &Consensus<ReplicatedState>,
     ) -> Result<Option<KeySet>, KeyError> {
-        let Some(ring) = replicated_ring(consensus) else {
+        let Some(ring) = replicated_ring(consensus)? else {
             return Ok(self.current());
         };
         if let Some(keys) = self.current()
@@ -211,7 +210,8 @@ impl KeyKeeper {
     ) {
         let mut changes = consensus.watch_changes();
         loop {
-            let is_due = consensus.leadership().is_leader && replicated_ring(&consensus).is_none();
+            let is_due =
+                consensus.leadership().is_leader && matches!(replicated_ring(&consensus), Ok(None));
             if is_due {
                 self.propose(&consensus).await;
             }
@@ -252,7 +252,7 @@ impl KeyKeeper {
             }],
         };
         if let Err(error) = consensus.commit(&Command::Transact { transaction }).await {
-            tracing::debug!(%error, "the first key ring is not committed yet");
+            tracing::info!(%error, "the first key ring is not committed yet");
         }
     }
 }

@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use super::term::{LeaderTerm, TaskResult};
 use crate::raft::ProposeError;
 use crate::reconcile::observed::{ObservedWorker, ProvisionedSandboxes};
+use crate::skipped::ok_or_warn;
 use crate::state::command::{ClusterRole, Command, Registration};
 use crate::state::reply::Reply;
 
@@ -373,7 +374,7 @@ impl LeaderTerm {
     }
 
     fn on_grant_taken(&mut self, worker: NodeId, taken: &pb::GrantAck) {
-        let Ok(pool) = convert::required_pool(taken.pool.as_ref()) else {
+        let Some(pool) = well_formed(convert::required_pool(taken.pool.as_ref())) else {
             return;
         };
         let sequence = GrantSequence(taken.sequence);
@@ -390,7 +391,7 @@ impl LeaderTerm {
     }
 
     fn on_shrink_response(&mut self, worker: NodeId, response: &pb::ShrinkReply) {
-        let Ok(pool) = convert::required_pool(response.pool.as_ref()) else {
+        let Some(pool) = well_formed(convert::required_pool(response.pool.as_ref())) else {
             return;
         };
         let response = ShrinkResponse {
@@ -414,7 +415,7 @@ impl LeaderTerm {
             &prepared.version,
             prepared.generation,
         );
-        let Ok(key) = key else {
+        let Some(key) = well_formed(key) else {
             return;
         };
         let is_assigned = self.deps.consensus.read(|m| {
@@ -542,6 +543,11 @@ fn registration(register: pb::RegisterWorker) -> Option<Registration> {
     })
 }
 
+/// Returns a part of a worker's report, or logs why it is malformed.
+fn well_formed<T>(part: Result<T, impl std::fmt::Display>) -> Option<T> {
+    ok_or_warn(part, "a malformed part of a worker's report is ignored")
+}
+
 /// Returns the sandboxes that a worker reports for provisioned concurrency, by pool.
 fn provisioned_sandboxes(
     provisioned: &[pb::ProvisionedSandboxes],
@@ -549,7 +555,7 @@ fn provisioned_sandboxes(
     provisioned
         .iter()
         .filter_map(|provisioned| {
-            let pool = convert::required_pool(provisioned.pool.as_ref()).ok()?;
+            let pool = well_formed(convert::required_pool(provisioned.pool.as_ref()))?;
             let failure = provisioned
                 .failure
                 .chars()
@@ -569,7 +575,7 @@ fn provisioned_sandboxes(
 fn pools(uses: &[pb::PoolUse]) -> Vec<(PoolKey, PoolReport)> {
     uses.iter()
         .filter_map(|used| {
-            let pool = convert::required_pool(used.pool.as_ref()).ok()?;
+            let pool = well_formed(convert::required_pool(used.pool.as_ref()))?;
             let report = PoolReport {
                 ceiling: used.ceiling,
                 in_flight: used.in_flight,

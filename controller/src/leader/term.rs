@@ -208,6 +208,7 @@ impl LeaderTerm {
                     self.raise_level();
                     self.plan_reservations();
                 }
+                // Harmless: this is a branch of `select!`, and a tick has no error.
                 _ = silence.tick() => {
                     let next = Duration::from_millis(self.on_silence_tick());
                     if next < PERMIT_TICK {
@@ -258,11 +259,11 @@ impl LeaderTerm {
                     release: self.sessions.release(id).to_owned(),
                     runtimes: w.runtimes.clone(),
                 });
-                // Ignore a send failure: it only means that the caller has disconnected.
+                // Harmless: the caller has disconnected.
                 let _ = reply.send(status.collect());
             }
             LeaderEvent::UnbackedReservations { reply } => {
-                // Ignore a send failure: it only means that the caller has disconnected.
+                // Harmless: the caller has disconnected.
                 let _ = reply.send(self.reservations.unbacked.clone());
             }
             LeaderEvent::Provisioned {
@@ -270,7 +271,7 @@ impl LeaderTerm {
                 name,
                 reply,
             } => {
-                // Ignore a send failure: it only means that the caller has disconnected.
+                // Harmless: the caller has disconnected.
                 let _ = reply.send(self.provisioned_status(&account, &name));
             }
             LeaderEvent::Need { request, reply } => self.on_need(request, reply),
@@ -373,6 +374,7 @@ impl LeaderTerm {
 /// before the next log entry is built, so that grants requested together share one entry at no cost
 /// in latency.
 fn drain_ready<T>(inbox: &mut mpsc::Receiver<T>) -> impl Iterator<Item = T> {
+    // Harmless: the inbox is empty or closed, and the main loop detects a closed one.
     std::iter::from_fn(|| inbox.try_recv().ok()).take(TOGETHER_MAX)
 }
 

@@ -204,6 +204,7 @@ impl Leases {
             }
             drop(order);
             let until_due = due.map(|due| Duration::from_millis(due.0.saturating_sub(now.0)));
+            // Harmless: these channels close only when the group stops, which ends the request too.
             tokio::select! {
                 _ = applied.changed() => {}
                 _ = leadership.changed() => {}
@@ -276,6 +277,7 @@ impl Leases {
         let (consumer, response) = oneshot::channel();
         let leasing = self.clone().lease_and_deliver(chosen, step, now, consumer);
         self.shutdown.spawn("lease of messages", leasing);
+        // Harmless: the task is dropped only at shutdown, which the returned error says.
         response
             .await
             .unwrap_or_else(|_| Err(retry_elsewhere_error(ENDS)))

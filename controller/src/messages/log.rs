@@ -48,7 +48,7 @@ fn group_of(target: &Target, groups: usize) -> usize {
         hash.update(part.as_bytes());
         hash.update(&[0]);
     }
-    usize::try_from(hash.finalize()).unwrap_or_default() % groups.max(1)
+    usize::try_from(hash.finalize()).expect("a checksum has 32 bits") % groups.max(1)
 }
 
 impl MessageLog {
@@ -146,6 +146,7 @@ impl MessageLog {
         &self,
         message: &NewMessage,
     ) -> Result<GroupCapacity, AppendRejection> {
+        // Harmless: the second check below returns the rejection.
         if let Ok(capacity) = self.check(message) {
             return Ok(capacity);
         }
@@ -178,6 +179,8 @@ impl MessageLog {
             // Accept a duplicate even if the log is full, because a message that is already stored
             // needs no more space.
             let capacity = match capacity {
+                // Harmless: a duplicate is already stored, so it is accepted even if the log is
+                // full.
                 Err(_) if group.number_of(&message.id).is_some() => GroupCapacity {
                     messages: limits.per_target,
                     bytes: limits.bytes,

@@ -111,7 +111,7 @@ pub(crate) async fn wait_until_it_leads_none(log: &MessageLog, id: u64, limit: D
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    // After a timeout, the wait for the groups' voters reports the problem.
+    // Harmless: after a timeout, the wait for the groups' voters reports the problem.
     let _ = tokio::time::timeout(limit, waiting).await;
 }
 

@@ -168,6 +168,11 @@ impl DiskStore {
 }
 
 impl OrderedStore for DiskStore {
+    fn report_corruption(&self, key: &[u8]) {
+        let text = format!("the value of the key {key:02x?} is corrupted");
+        self.or_fail::<()>(Err(io::Error::new(io::ErrorKind::InvalidData, text)));
+    }
+
     fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
         let buffer = self.buffer();
         match buffer.changes.get(key) {

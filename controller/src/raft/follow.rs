@@ -78,6 +78,8 @@ impl RetrySchedule {
         let is_known = |leadership: &Leadership| leadership.leader.is_some();
         tokio::select! {
             known = self.leadership.wait_for(is_known) => {
+                // Harmless: the channel closes only when Raft stops, and the next attempt reports
+                // that.
                 if let Ok(known) = known {
                     self.tried = known.clone();
                 }
@@ -94,6 +96,7 @@ impl RetrySchedule {
         let other = tokio::time::timeout(self.pause, self.leadership.wait_for(is_other)).await;
         self.pause = match other {
             Ok(Ok(_)) => BACKOFF.first,
+            // Harmless: both errors mean that no other leader has appeared.
             Ok(Err(_)) | Err(_) => BACKOFF.after(self.pause),
         };
     }
@@ -428,6 +431,7 @@ fn rejection_from_pb(rejection: pb::ForwardRejection) -> RequestFailure {
                 .leader
                 .map(|leader| (leader.node_id, leader.address)),
         ),
+        // Harmless: the request fails in any case, and the size is only for the message.
         Kind::TooLarge => RequestFailure::TooLarge(rejection.detail.parse().unwrap_or(usize::MAX)),
         Kind::Unavailable => RequestFailure::Unavailable(rejection.detail),
         Kind::OutcomeUnknown | Kind::Unspecified => RequestFailure::Unknown(rejection.detail),

@@ -88,6 +88,7 @@ fn split(name: &str, uri: &Uri) -> Option<(usize, Uri)> {
     let path: PathAndQuery = rest.get(1 + number.len()..)?.parse().ok()?;
     let mut parts = uri.clone().into_parts();
     parts.path_and_query = Some(path);
+    // Harmless: the parts are from a valid URI, and a request without a group is rejected.
     Some((number.parse().ok()?, Uri::from_parts(parts).ok()?))
 }
 

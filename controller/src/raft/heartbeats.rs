@@ -23,6 +23,7 @@ pub(super) struct HeartbeatStream {
 impl HeartbeatStream {
     /// Sends a heartbeat and returns its reply. After `None`, the caller sends it as a plain call.
     /// Dropping the future closes the stream, so a late reply never confirms a later heartbeat.
+    // Harmless: after a failure, the plain call reports the error.
     pub(super) async fn send(
         &mut self,
         client: &mut RaftPeerClient<Channel>,
@@ -37,7 +38,6 @@ impl HeartbeatStream {
                 let (requests, queued) = mpsc::channel(1);
                 requests.try_send(heartbeat).ok()?;
                 let opened = client.heartbeats(ReceiverStream::new(queued)).await;
-                // After a failure, the plain call reports the error.
                 let replies = opened.ok()?.into_inner();
                 OpenStream { requests, replies }
             }

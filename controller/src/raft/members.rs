@@ -174,6 +174,7 @@ impl<M: Machine> ConsensusInner<M> {
         all.iter().map(level).min().unwrap_or(0)
     }
 
+    // Harmless: `None` is the result, and callers treat the peer as unreachable.
     async fn peer_status(
         &self,
         node: u64,
@@ -321,9 +322,10 @@ impl<M: Machine> ConsensusInner<M> {
             let effective = state.membership_state.effective();
             (effective.voter_ids().count(), disks(effective.membership()))
         });
-        // The read fails only if Raft has stopped. Empty defaults are then harmless, because no
-        // request is served.
-        let (voters, disks) = membership.await.unwrap_or_default();
+        // Harmless: the read fails only if Raft has stopped, and then no request is served.
+        let Ok((voters, disks)) = membership.await else {
+            return 0;
+        };
         self.peers.set_disk_ids(disks);
         voters
     }
@@ -371,6 +373,7 @@ impl<M: Machine> ConsensusInner<M> {
 
     /// Completes a membership change that a former leader left in the joint consensus phase.
     pub(super) fn finish_joint_membership(self: &Arc<Self>) {
+        // Harmless: the lock is held, which is not a failure.
         let Ok(one) = Arc::clone(&self.changing).try_lock_owned() else {
             // This node is running a membership change of its own, which will also end the joint
             // consensus phase.

@@ -373,8 +373,10 @@ fn state_parts(
     let parts = futures::stream::unfold(state, |state| async move {
         let mut state = state?;
         let read = blocking::run(move || (state.frames.next(), state));
+        // Harmless: the task is cancelled at shutdown, or its panic is logged.
         let (frame, state) = read.await.ok()?;
         let frame = frame?.inspect_err(|error| tracing::error!(%error, "a state cannot be read"));
+        // Harmless: the error is logged above.
         let part = Some(Part::Chunk(frame.ok()?.into()));
         Some((pb::InstallSnapshotRequest { part }, Some(state)))
     });

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use hearth_core::ids::{AccountId, Digest};
 use hearth_core::logs::LogGroup;
-use hearth_core::store::KeyPrefix;
 use hearth_logstore::segment::{IndexEntry, Segment, SegmentKind, SegmentRecord, USAGE_STEPS};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 use tracing::{Instrument as _, debug_span, warn};
 
 use super::plan::{self, Cutoff, DAY_MS};
-use super::{SMALL, SegmentChange, SegmentStore, document_kind, locked};
+use super::{SMALL, SegmentChange, SegmentStore, locked};
+use crate::skipped::ok_or_warn;
 use crate::state::segments::SegmentInfo;
 
 /// The pause after a round that merged nothing.
@@ -123,7 +123,7 @@ pub(crate) async fn run(store: Arc<SegmentStore>, stop: CancellationToken) {
                 warn!(error = status.message(), "segments cannot be compacted");
             }
             has_failed = round.is_err();
-            if !round.unwrap_or_default() {
+            if !matches!(round, Ok(true)) {
                 let sweep_every = compactor.store.options.sweep_every.0;
                 tokio::time::sleep(PAUSE.min(sweep_every)).await;
             }
@@ -156,11 +156,12 @@ impl Compactor {
                 if is_sweep {
                     self.expire(&account, kind).await?;
                 }
-                let prefix = KeyPrefix::new(document_kind(kind), SMALL);
-                let mut small: Vec<SegmentInfo> = store.documents(&account, &prefix);
+                let small = store.segments(&account, kind, SMALL).into_iter();
+                let mut small: Vec<SegmentInfo> = small.flatten().collect();
                 small.retain(|info| !self.unreadable.contains(&info.digest));
-                if let Some(merge) = plan::next_merge(small) {
-                    let retention = self.retention(&account, kind);
+                if let Some(merge) = plan::next_merge(small)
+                    && let Some(retention) = self.retention(&account, kind)
+                {
                     let span = debug_span!("compaction", %account, segments = merge.len());
                     self.rewrite(&account, &retention, &merge)
                         .instrument(span)
@@ -172,18 +173,24 @@ impl Compactor {
         Ok(has_merged)
     }
 
-    fn retention(&self, account: &AccountId, kind: SegmentKind) -> Retention {
+    /// Returns `None` if a log group is unreadable. Its retention policy is then unknown, so no
+    /// events of the account may be deleted.
+    fn retention(&self, account: &AccountId, kind: SegmentKind) -> Option<Retention> {
         let groups = kind
             .has_events()
             .then(|| self.store.log_groups(account, ""));
-        Retention {
+        let groups = ok_or_warn(
+            groups.transpose(),
+            "the logs of an account are not compacted",
+        )?;
+        Some(Retention {
             kind,
             now_ms: self.store.clock.unix_ms(),
             metrics_ms: u64::from(self.store.options.metrics_days) * DAY_MS,
             groups: Arc::new(groups.unwrap_or_default()),
             is_evicting: false,
             unprotected: None,
-        }
+        })
     }
 
     /// Returns `None` for a segment that is missing or damaged, and remembers it.
@@ -246,7 +253,10 @@ impl Compactor {
 
     async fn expire(&mut self, account: &AccountId, kind: SegmentKind) -> Result<(), Status> {
         let store = Arc::clone(&self.store);
-        let (retention, mut rewrites) = (self.retention(account, kind), 0);
+        let Some(retention) = self.retention(account, kind) else {
+            return Ok(());
+        };
+        let mut rewrites = 0;
         for info in store.list(account, kind) {
             if rewrites == REWRITES_MAX || !retention.may_apply_to(&info) {
                 continue;
@@ -312,10 +322,10 @@ impl Compactor {
     /// Deletes the oldest records, except the events of log groups with a retention policy.
     async fn evict(&mut self, surplus: Surplus) -> Result<(), Status> {
         let (store, account, kind) = (Arc::clone(&self.store), &surplus.account, surplus.kind);
-        let mut retention = Retention {
-            is_evicting: true,
-            ..self.retention(account, kind)
+        let Some(mut retention) = self.retention(account, kind) else {
+            return Ok(());
         };
+        retention.is_evicting = true;
         // The platform's logs are the audit logs of all accounts. The largest one gives up its oldest
         // events, so that no account can stop the uploads of the others' events.
         if account.is_platform() && kind == SegmentKind::Logs {

@@ -33,6 +33,7 @@ impl SegmentStore {
         mut visit: impl FnMut(&IndexEntry, Cutoff),
     ) -> Result<(), Status> {
         let groups = self.log_groups(account, group.unwrap_or_default());
+        let groups = groups.map_err(|error| Status::internal(error.to_string()))?;
         let now_ms = self.clock.unix_ms();
         for info in self.list(account, SegmentKind::Logs) {
             let index = match self.index(account, &info).await {

@@ -25,7 +25,7 @@ use hearth_core::ids::{self, AccountId};
 use hearth_core::logs::LogGroup;
 use hearth_core::store::{
     Blob, DocumentContent, DocumentQuery, DocumentType as _, DocumentWrite, JsonBody, Key,
-    KeyPrefix, Transaction, TransactionCheck,
+    KeyPrefix, Transaction, TransactionCheck, UnreadableDocument,
 };
 use hearth_logstore::segment::{self, FULL_BYTES, SegmentIndex, SegmentKind};
 use hearth_node::blocking;
@@ -39,6 +39,7 @@ use crate::blobs::{BlobError, BlobStore, Digest};
 use crate::machine::ReplicatedState;
 use crate::options::SegmentOptions;
 use crate::raft::Consensus;
+use crate::skipped::ok_or_warn;
 use crate::state::command::Command;
 use crate::state::reply::Reply;
 use crate::state::segments::{KINDS, SegmentInfo};
@@ -175,9 +176,13 @@ impl SegmentStore {
     }
 
     /// Returns the documents with a prefix, all from one version of the state.
-    fn documents<T: DeserializeOwned>(&self, account: &AccountId, prefix: &KeyPrefix) -> Vec<T> {
-        let bodies = self.consensus.read(|machine| {
-            let (mut bodies, mut after) = (Vec::new(), None);
+    fn documents<T: DeserializeOwned>(
+        &self,
+        account: &AccountId,
+        prefix: &KeyPrefix,
+    ) -> Vec<Result<T, UnreadableDocument>> {
+        let found = self.consensus.read(|machine| {
+            let (mut found, mut after) = (Vec::new(), None);
             loop {
                 let query = DocumentQuery::Scan {
                     prefix: prefix.clone(),
@@ -186,26 +191,48 @@ impl SegmentStore {
                 };
                 let page = machine.state().documents.query(account, &query);
                 for (key, document) in page.documents {
-                    after = Some(key.name);
-                    bodies.push(document.content.body);
+                    after = Some(key.name.clone());
+                    found.push((key, document));
                 }
                 if !page.more {
-                    return bodies;
+                    return found;
                 }
             }
         });
-        bodies.iter().filter_map(|body| body.read().ok()).collect()
+        found
+            .iter()
+            .map(|(key, document)| document.read(key))
+            .collect()
+    }
+
+    /// Returns the segments whose names start with `prefix`, with `None` for each unreadable document.
+    fn segments(
+        &self,
+        account: &AccountId,
+        kind: SegmentKind,
+        prefix: &str,
+    ) -> Vec<Option<SegmentInfo>> {
+        let found = self.documents(account, &KeyPrefix::new(document_kind(kind), prefix));
+        let checked = |info| ok_or_warn(info, "a segment of logs, metrics or usage is skipped");
+        found.into_iter().map(checked).collect()
     }
 
     fn list(&self, account: &AccountId, kind: SegmentKind) -> Vec<SegmentInfo> {
-        self.documents(account, &KeyPrefix::new(document_kind(kind), ""))
+        self.segments(account, kind, "")
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// Returns the log groups with settings whose names start with `prefix`, by name.
-    fn log_groups(&self, account: &AccountId, prefix: &str) -> BTreeMap<String, LogGroup> {
+    fn log_groups(
+        &self,
+        account: &AccountId,
+        prefix: &str,
+    ) -> Result<BTreeMap<String, LogGroup>, UnreadableDocument> {
         let groups = self.documents::<LogGroup>(account, &KeyPrefix::new(LogGroup::KIND, prefix));
-        let by_name = groups.into_iter().map(|one| (one.name.to_string(), one));
-        by_name.collect()
+        let by_name = |one: LogGroup| (one.name.to_string(), one);
+        groups.into_iter().map(|one| one.map(by_name)).collect()
     }
 
     /// Runs the decoding or encoding of a segment on a blocking thread.
@@ -342,16 +369,15 @@ impl SegmentStore {
         let record = self.consensus.read(|machine| {
             let documents = &machine.state().documents;
             let revision = documents.get(change.account, &key)?.revision;
-            Some((
-                AccountRecord::read(documents, change.account)?.state,
-                revision,
-            ))
+            let record = AccountRecord::read(documents, change.account).transpose()?;
+            Some(record.map(|record| (record.state, revision)))
         });
         // Only the usage of a deleted account is kept. The workers' other records are discarded.
-        if let Some((state, revision)) = record
+        if let Some(record) = record
             && change.kind != SegmentKind::Usage
             && change.removed.is_empty()
         {
+            let (state, revision) = record.map_err(|error| Status::internal(error.to_string()))?;
             if state.is_deleted() {
                 return Ok(());
             }

@@ -64,8 +64,9 @@ fn parts<S, T: Send + 'static>(all: &[S], part: impl Fn(&[S]) -> T) -> Response<
 
 fn json_part<T: Serialize>(part: &[T]) -> pb::MetricsPart {
     pb::MetricsPart {
-        // Metrics and usage always serialize to JSON.
-        content: serde_json::to_vec(part).unwrap_or_default().into(),
+        content: serde_json::to_vec(part)
+            .expect("metrics and usage have no failing serializers")
+            .into(),
         source: 0,
         is_incomplete: false,
     }

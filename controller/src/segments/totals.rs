@@ -1,6 +1,7 @@
 //! Queries of the metrics and usage in segments. A record is the running total of one worker's
 //! database. A worker that responds has the same totals or newer ones, so its records are left out.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use tonic::{Code, Status};
 use tracing::warn;
 
 use super::SegmentStore;
+use crate::skipped::ok_or_warn;
 use crate::state::segments::SegmentInfo;
 
 /// The maximum number of totals that one query holds in memory.
@@ -75,7 +77,11 @@ impl SegmentStore {
         selection: &Arc<Selection>,
     ) -> Result<QueryResult<Segment>, Status> {
         let (mut found, mut is_incomplete) = (Segment::default(), false);
-        for info in self.list(account, selection.kind) {
+        for info in self.segments(account, selection.kind, "") {
+            let Some(info) = info else {
+                is_incomplete = true;
+                continue;
+            };
             if !selection.may_be_in(&info) {
                 continue;
             }
@@ -164,21 +170,23 @@ impl SegmentStore {
             });
         }
         let merge = move || {
-            let query = &query;
+            let (query, is_incomplete) = (&query, &Cell::new(is_incomplete));
             let rows = found.records().flat_map(|(key, record)| {
                 let indexes = wanted.get(key).into_iter().flatten();
                 indexes.filter_map(move |&index| {
+                    let stats = serde_json::from_slice(&record.value);
+                    is_incomplete.set(is_incomplete.get() || stats.is_err());
                     Some(MetricRow {
                         index,
                         unit: record.label.clone(),
                         at_s: query.period_of(record.at_ms / 1_000, query.wanted[index].period_s),
-                        stats: serde_json::from_slice(&record.value).ok()?,
+                        stats: ok_or_warn(stats, "a query skips an unreadable value of a metric")?,
                     })
                 })
             });
             Ok(QueryResult {
                 found: metrics::merge(rows),
-                is_incomplete,
+                is_incomplete: is_incomplete.get(),
             })
         };
         self.decode(account, merge).await

@@ -81,7 +81,11 @@ pub(crate) fn changes_record(transaction: &Transaction) -> bool {
 impl State {
     /// Returns the limits of an account.
     pub(super) fn limits_of(&self, account: &AccountId) -> AccountLimits {
-        let own = AccountRecord::read(&self.documents, account).and_then(|own| own.concurrency);
+        let own = match AccountRecord::read(&self.documents, account) {
+            Ok(record) => record.and_then(|record| record.concurrency),
+            // Harmless: this is the strictest limit, and the account's requests report the error.
+            Err(_) => Some(0),
+        };
         AccountLimits {
             concurrency: own.unwrap_or(self.limits.concurrency),
             ..self.limits
@@ -90,8 +94,14 @@ impl State {
 
     /// Returns the operator's requirements for the functions of an account.
     pub(super) fn isolation_of(&self, account: &AccountId) -> Isolation {
-        let record = AccountRecord::read(&self.documents, account);
-        let own = record.map(|record| record.isolation).unwrap_or_default();
+        let own = match AccountRecord::read(&self.documents, account) {
+            Ok(record) => record.map(|record| record.isolation).unwrap_or_default(),
+            // Harmless: this is the strictest isolation, and the account's requests report the error.
+            Err(_) => Isolation {
+                sandbox: MinimumSandbox::Gvisor,
+                reserved_workers: true,
+            },
+        };
         Isolation {
             sandbox: own.sandbox.max(self.limits.sandbox),
             ..own
@@ -188,5 +198,39 @@ mod tests {
         assert!(limits.check_code(0, 10).is_ok());
         assert!(limits.check_code(0, 11).is_err());
         assert!(limits.check_code(20, 15).is_ok());
+    }
+
+    #[test]
+    fn an_unreadable_record_gives_the_strictest_limits() {
+        use hearth_core::store::{DocumentContent, DocumentWrite, JsonBody, Key};
+
+        let account: AccountId = "111122223333".parse().unwrap();
+        let content = DocumentContent {
+            schema: AccountRecord::SCHEMA,
+            tags: Default::default(),
+            body: JsonBody::from_value(&"secret").unwrap(),
+            secret: None,
+            blobs: Vec::new(),
+        };
+        let transaction = Transaction {
+            account: account.clone(),
+            checks: Vec::new(),
+            writes: vec![DocumentWrite {
+                key: Key::new(AccountRecord::KIND, AccountRecord::NAME),
+                content: Some(content),
+            }],
+        };
+        let mut state = State::default();
+        assert_eq!(AccountRecord::read(&state.documents, &account), Ok(None));
+        let (reply, _) = state.apply(1, &Command::Transact { transaction });
+        assert!(matches!(
+            reply,
+            crate::state::reply::Reply::Transacted(Ok(_))
+        ));
+        let error = AccountRecord::read(&state.documents, &account).unwrap_err();
+        assert!(!error.to_string().contains("secret"), "{error}");
+        assert_eq!(state.limits_of(&account).concurrency, 0);
+        let isolation = state.isolation_of(&account);
+        assert!(isolation.reserved_workers && isolation.sandbox == MinimumSandbox::Gvisor);
     }
 }

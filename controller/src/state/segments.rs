@@ -37,6 +37,7 @@ impl State {
     pub(crate) fn segment_blobs(&self) -> Vec<(Digest, u64)> {
         let kinds = KINDS.map(str::to_owned).into();
         let documents = self.documents.of_kinds(&kinds);
+        // Harmless: the document still lists its blob, so the blob is retained. Queries log it.
         let infos = documents.filter_map(|one| one.content?.body.read::<SegmentInfo>().ok());
         infos.map(|info| (info.digest, info.stored_bytes)).collect()
     }

@@ -110,6 +110,7 @@ impl JoinTokens {
         let tokens = self.tokens.values().filter(|t| t.role == MACHINE_ROLE);
         let joined = self.joined.iter().filter_map(|name| name.split_once('/'));
         let joined = joined.filter(|(role, _)| *role == MACHINE_ROLE);
+        // Harmless: a name without a number cannot collide with a new machine's number.
         let numbers = joined.filter_map(|(_, number)| number.parse().ok());
         numbers
             .chain(tokens.filter_map(|t| t.node))

@@ -40,6 +40,7 @@ fn shape(kind: &str) -> &str {
 }
 
 fn of_json(text: &str) -> Option<(String, String)> {
+    // Harmless: the caller still returns an error, with the response's status.
     let document: Value = serde_json::from_str(text).ok()?;
     let members = document.as_object()?;
     let first = |names: &[&str]| {

@@ -223,6 +223,7 @@ impl ServicesOptions {
 
 impl EndpointOptions {
     /// Returns an HTTP client that trusts only the private CA, if there is one.
+    // Harmless: a file that cannot be parsed or used is rejected at the end.
     pub(crate) fn private_client(
         &self,
         service: Service,

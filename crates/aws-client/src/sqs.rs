@@ -247,7 +247,7 @@ impl Queue<'_> {
             let code = first.code.as_deref().unwrap_or_default();
             let message = first.message.as_deref().unwrap_or_default();
             last = Err(error_response::rejected(Service::Sqs, 200, code, message));
-            let indices = response.failed_indices().into_iter();
+            let indices = response.failed_indices(left.len()).into_iter();
             left = indices
                 .filter_map(|index| left.get(index).copied())
                 .collect();

@@ -85,6 +85,7 @@ pub(crate) fn parsed_size(document: &[u8]) -> usize {
 /// Converts a timestamp from milliseconds to seconds.
 fn millis_to_seconds(time: Cbor) -> Option<Value> {
     let millis = time.as_integer()?.try_into().ok()?;
+    // Harmless: after `None`, the caller rejects the document.
     serde_json::to_value(Timestamp::from_unix_ms(millis)?).ok()
 }
 
@@ -102,6 +103,7 @@ pub(crate) fn json(value: Cbor, time: fn(Cbor) -> Option<Value>) -> Option<Value
         Cbor::Array(all) => Value::Array(all.into_iter().map(json).collect::<Option<_>>()?),
         Cbor::Map(members) => {
             let members = members.into_iter();
+            // Harmless: after `None`, the caller rejects the document.
             let members =
                 members.map(|(name, member)| Some((name.into_text().ok()?, json(member)?)));
             Value::Object(members.collect::<Option<_>>()?)
@@ -128,15 +130,17 @@ fn cbor(value: &Value, name: &str, blob: &str) -> Cbor {
             (_, Some(seconds)) if name.ends_with("Timestamp") => {
                 let time = Timestamp::from_seconds(seconds);
                 let millis = time.map_or(0, |time| time.0.unix_timestamp_nanos() / NANOS_PER_MILLI);
-                let millis = i64::try_from(millis).unwrap_or_default();
+                let millis = i64::try_from(millis).expect("a year has at most six digits");
                 Cbor::Tag(TIME, Box::new(Cbor::Integer(millis.into())))
             }
             (Some(number), _) => Cbor::Integer(number.into()),
             (None, number) => Cbor::Float(number.unwrap_or_default()),
         },
-        Value::String(text) if name == blob => {
-            Cbor::Bytes(STANDARD.decode(text).unwrap_or_default())
-        }
+        Value::String(text) if name == blob => match STANDARD.decode(text) {
+            Ok(bytes) => Cbor::Bytes(bytes),
+            // Harmless: the text is passed on unchanged, so the client sees the wrong type.
+            Err(_) => Cbor::Text(text.clone()),
+        },
         Value::String(text) => Cbor::Text(text.clone()),
         Value::Array(all) => Cbor::Array(all.iter().map(|one| cbor(one, name, blob)).collect()),
         Value::Object(members) => {

@@ -232,6 +232,7 @@ fn is_match(pattern: &str, text: &str) -> bool {
 /// Sets a header. Users may configure any text, so an empty or invalid value is omitted, and the
 /// browser then denies the request.
 fn put(response: &mut HeaderMap, name: HeaderName, value: &str) {
+    // Harmless: without the header, the browser denies the request.
     if !value.is_empty()
         && let Ok(value) = HeaderValue::from_str(value)
     {

@@ -28,8 +28,7 @@ pub fn bytes_event(event_type: &str, payload: &[u8]) -> Bytes {
 /// Returns a message with a document as its payload.
 #[must_use]
 pub fn json_event<T: Serialize>(event_type: &str, document: &T) -> Bytes {
-    // Serializing a model shape cannot fail.
-    let payload = serde_json::to_vec(document).unwrap_or_default();
+    let payload = serde_json::to_vec(document).expect("shapes have no failing serializers");
     event(event_type, JSON, &payload)
 }
 
@@ -43,8 +42,7 @@ pub fn initial_response() -> Bytes {
 /// Encodes the message that ends an event stream with one of the API model's exceptions.
 #[must_use]
 pub fn exception<T: Serialize>(exception_type: &str, document: &T) -> Bytes {
-    // Serializing a model shape cannot fail.
-    let payload = serde_json::to_vec(document).unwrap_or_default();
+    let payload = serde_json::to_vec(document).expect("shapes have no failing serializers");
     message(
         &[
             (":exception-type", exception_type),

@@ -9,6 +9,7 @@ use http::{Response, StatusCode};
 use serde_json::json;
 
 use crate::error::ApiError;
+use crate::protocol::set_request_id;
 use crate::router::query_pairs;
 use crate::{cbor, codes, sigv4};
 
@@ -18,7 +19,6 @@ const REST_XML: [&str; 3] = ["cloudfront", "route53", "s3"];
 /// Maximum length of a service name that is echoed back in an error message.
 const NAME_MAX: usize = 64;
 
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const ERROR_TYPE: HeaderName = HeaderName::from_static("x-amzn-errortype");
 const PROTOCOL: &str = "smithy-protocol";
 const CBOR: &str = "rpc-v2-cbor";
@@ -130,9 +130,7 @@ impl UnmodeledService {
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         headers.insert(ERROR_TYPE, HeaderValue::from_static(code));
-        if let Ok(id) = HeaderValue::from_str(request_id) {
-            headers.insert(REQUEST_ID, id);
-        }
+        set_request_id(headers, request_id);
         if content_type == RPC_CBOR {
             headers.insert(PROTOCOL, HeaderValue::from_static(CBOR));
         }

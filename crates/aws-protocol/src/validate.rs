@@ -386,6 +386,7 @@ fn render(shape: &'static Shape, value: &Value) -> String {
     out
 }
 
+// Harmless: writing to a `String` cannot fail.
 fn render_into(shape: &'static Shape, value: &Value, out: &mut String) {
     if shape.sensitive {
         out.push_str("***");

@@ -96,20 +96,34 @@ impl SerializedOutput {
     }
 
     /// Returns the members by their names.
-    pub fn members(&self) -> Map<String, Value> {
-        serde_json::from_slice(&self.json).unwrap_or_default()
+    ///
+    /// # Errors
+    /// The text is not a JSON object, or is nested too deeply.
+    pub fn members(&self) -> Result<Map<String, Value>, ApiError> {
+        if self.json.is_empty() {
+            return Ok(Map::new());
+        }
+        let members = serde_json::from_slice::<Option<Map<String, Value>>>(&self.json);
+        // The parser's message is omitted, because it may quote a secret.
+        let members = members.map_err(|_| {
+            ApiError::internal_failure("the output cannot be read as a JSON object")
+        })?;
+        Ok(members.unwrap_or_default())
     }
 
     /// Returns the output's members for an internal caller, which does not use HTTP. A raw payload
     /// is included as an ordinary text member.
-    pub fn of_call(&self, operation: &Operation) -> Map<String, Value> {
-        let mut members = self.members();
+    ///
+    /// # Errors
+    /// Those of [`Self::members`].
+    pub fn of_call(&self, operation: &Operation) -> Result<Map<String, Value>, ApiError> {
+        let mut members = self.members()?;
         let raw = operation.output.and_then(Shape::raw_payload);
         if let (Some(raw), Some(payload)) = (raw, &self.payload) {
             let text = String::from_utf8_lossy(payload).into_owned();
             members.insert(raw.name.to_owned(), text.into());
         }
-        members
+        Ok(members)
     }
 }
 
@@ -146,6 +160,7 @@ impl Model {
             Protocol::Cbor { .. } => cbor::parsed_size(body),
             Protocol::Json { .. } => hearth_bounded::json::parsed_size(body),
             Protocol::RestJson => {
+                // Harmless: a request without a route is rejected before its body is parsed.
                 let route = self.route(parts, body).ok();
                 let input = route.and_then(|route| route.operation.input);
                 if input.is_some_and(|shape| shape.raw_payload().is_none()) {
@@ -219,7 +234,7 @@ impl Model {
         request_id: &str,
     ) -> Response<Bytes> {
         match self.protocol {
-            Protocol::Cbor { .. } => rpc_cbor::encode(operation, output, request_id),
+            Protocol::Cbor { .. } => rpc_cbor::encode(self, operation, output, request_id),
             Protocol::Json { .. } => json::encode(self, operation, output, request_id),
             Protocol::Query { .. } => query::encode(self, operation, output, request_id),
             Protocol::Ec2 { namespace } => {
@@ -250,5 +265,24 @@ impl Model {
             Protocol::RestJson => rest_json::encode_error(error, request_id),
         };
         error.attach_cause(response)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_output_is_an_error() {
+        let members = |json: &'static str| {
+            SerializedOutput {
+                json: json.into(),
+                payload: None,
+            }
+            .members()
+        };
+        assert!(members("").unwrap().is_empty());
+        assert_eq!(members(r#"{"A":1}"#).unwrap()["A"], 1);
+        assert!(members(r#"{"A":"#).is_err() && members("[1]").is_err());
     }
 }

@@ -34,6 +34,7 @@ fn characters(event: Event<'_>) -> Option<Cow<'_, str>> {
         Event::CData(text) => text.decode().ok(),
         Event::GeneralRef(name) => {
             let reference = format!("&{};", name.decode().ok()?);
+            // Harmless: `None` is the documented result for an unknown entity.
             Some(unescape(&reference).ok()?.into_owned().into())
         }
         _ => None,
@@ -48,6 +49,7 @@ pub fn texts(document: &str, name: &str) -> Vec<String> {
     let (mut found, mut open) = (Vec::new(), None::<String>);
     loop {
         match reader.read_event() {
+            // Harmless: the texts before a syntax error are the documented result.
             Ok(Event::Eof) | Err(_) => return found,
             Ok(Event::Start(start)) => {
                 open = (start.name().into_inner() == name.as_bytes()).then(String::new);
@@ -91,6 +93,7 @@ impl Element {
         // The first entry is the document, whose only child is the root.
         let (mut open, mut count) = (vec![Self::default()], 0);
         loop {
+            // Harmless: after `None`, the caller rejects the document as malformed.
             let text = match reader.read_event().ok()? {
                 Event::Start(start) if open.len() <= DEPTH_MAX && count < elements_max => {
                     let name = std::str::from_utf8(start.name().into_inner()).ok();

@@ -72,6 +72,7 @@ pub fn is_well_formed(text: &str) -> bool {
 
 /// Parses the document at the start of a text, and ignores the rest.
 #[must_use]
+// Harmless: `None` is the result for a text that starts with no acceptable document.
 pub fn from_prefix(text: &str) -> Option<Value> {
     check(text.as_bytes(), 0).ok()?;
     let mut documents = serde_json::Deserializer::from_str(text).into_iter();

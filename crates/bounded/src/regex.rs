@@ -108,6 +108,7 @@ impl Regex {
     /// the search would exceed the work limit.
     #[must_use]
     pub fn captures<'t>(&self, text: &'t str) -> Option<Captures<'t>> {
+        // Harmless: `None` is the documented result of a search that exceeds the limit.
         self.searcher(text).ok()?.captures(text)
     }
 

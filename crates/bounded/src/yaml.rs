@@ -100,6 +100,7 @@ fn charge_references(
 fn parse_text(text: &str, dialect: Dialect) -> Result<YamlTree, String> {
     // Try to parse the text as JSON first, because JSON allows tabs between tokens and YAML does
     // not.
+    // Harmless: a text that is not JSON is parsed as YAML below, which reports its errors.
     if text.trim_start().starts_with('{')
         && let Ok(root) = json::from_str(text)
     {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{AccountId, UnixMs};
 use crate::isolation::Isolation;
-use crate::store::{DocumentType, Documents, Key};
+use crate::store::{DocumentType, Documents, UnreadableDocument};
 
 /// The id of the organization that all accounts of a cluster belong to.
 pub const ORGANIZATION_ID: &str = "o-hearth0000";
@@ -101,9 +101,14 @@ impl AccountRecord {
     pub const NAME: &'static str = "account";
 
     /// Returns the record of an account from the replicated store.
-    pub fn read(documents: &Documents, account: &AccountId) -> Option<Self> {
-        let document = documents.get(account, &Key::new(Self::KIND, Self::NAME))?;
-        document.content.body.read().ok()
+    ///
+    /// # Errors
+    /// The record exists, but cannot be read.
+    pub fn read(
+        documents: &Documents,
+        account: &AccountId,
+    ) -> Result<Option<Self>, UnreadableDocument> {
+        documents.read(account, Self::NAME)
     }
 }
 

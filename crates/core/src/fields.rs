@@ -13,6 +13,7 @@ pub struct ModelFields(BTreeMap<String, String>);
 impl ModelFields {
     /// Returns a field. A field that is absent or has another type counts as not sent.
     pub fn get<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
+        // Harmless: the API validated each field against the model before it was stored.
         crate::json::from_str(self.0.get(name)?).ok()
     }
 
@@ -33,8 +34,8 @@ impl ModelFields {
 
     /// Sets a field, unless there is no value.
     pub fn put<T: Serialize>(&mut self, name: &str, value: Option<T>) {
-        let text = value.and_then(|value| serde_json::to_string(&value).ok());
-        if let Some(text) = text {
+        if let Some(value) = value {
+            let text = serde_json::to_string(&value).expect("fields have no failing serializers");
             self.0.insert(name.to_owned(), text);
         }
     }

@@ -166,6 +166,7 @@ impl FunctionConfig {
             target_arn: Option<String>,
         }
         let text = self.other_fields.get("DeadLetterConfig")?;
+        // Harmless: the API validated the field against the model before it was stored.
         let config: DeadLetterConfig = crate::json::from_str(text).ok()?;
         config.target_arn.filter(|arn| !arn.is_empty())
     }
@@ -241,6 +242,7 @@ fn provider(other_fields: &BTreeMap<String, String>) -> Option<String> {
     struct CapacityProviderConfig {
         lambda_managed_instances_capacity_provider_config: ProviderReference,
     }
+    // Harmless: the API validated the field against the model before it was stored.
     let config: CapacityProviderConfig =
         crate::json::from_str(other_fields.get("CapacityProviderConfig")?).ok()?;
     let named = config.lambda_managed_instances_capacity_provider_config;

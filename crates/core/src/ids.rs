@@ -232,6 +232,7 @@ const TIMESTAMP: &[BorrowedFormatItem<'_>] =
 pub fn timestamp(unix_ms: u64) -> String {
     let nanos = i128::from(unix_ms) * 1_000_000;
     let at = OffsetDateTime::from_unix_timestamp_nanos(nanos).ok();
+    // Harmless: only a time after the year 9999 cannot be formatted.
     at.and_then(|at| at.format(TIMESTAMP).ok())
         .unwrap_or_default()
 }

@@ -75,6 +75,7 @@ pub enum Qualifier {
 impl FromStr for Qualifier {
     type Err = IdError;
     fn from_str(s: &str) -> Result<Self, IdError> {
+        // Harmless: a text that is no version is checked as an alias below.
         if let Ok(version) = s.parse() {
             return Ok(Self::Version(version));
         }

@@ -464,6 +464,7 @@ impl ConditionContext {
 fn date(unix_ms: u64) -> String {
     let seconds = i64::try_from(unix_ms / 1_000).ok();
     let time = seconds.and_then(|at| OffsetDateTime::from_unix_timestamp(at).ok());
+    // Harmless: the time is from the clock or from a signed session, so it can be formatted.
     let text = time.and_then(|time| time.format(&Rfc3339).ok());
     text.unwrap_or_default()
 }

@@ -149,6 +149,7 @@ impl Service {
             };
             match checked {
                 Ok(()) => return self.check_roles(&with_keys, operation, members),
+                // Harmless: the check is repeated with the loaded tags, and returns its error then.
                 Err(_) if permissions.load_tags(cx).await? => {}
                 Err(error) => return Err(error),
             }

@@ -462,6 +462,7 @@ async fn renew(reporter: Reporter<'_>, options: ConsumerOptions, leased: &QueueL
         let now = platform.unix_ms();
         let until = UnixMs(until.0.saturating_add(now.saturating_sub(since)));
         let step = MessageStep::Hold { until };
+        // Harmless: `settle` has logged and counted the error.
         match reporter.settle(std::slice::from_ref(leased), &step).await {
             Ok(true) => held_until = now.saturating_add(millis(options.lease)),
             Err(_) if platform.unix_ms() < held_until => {}

@@ -62,6 +62,7 @@ impl RawRequestHead {
     pub fn names(&self) -> impl Iterator<Item = &str> {
         let lines = self.0.split(|byte| *byte == b'\n').skip(1);
         let lines = lines.take_while(|line| !line.trim_ascii().is_empty());
+        // Harmless: the HTTP server has accepted the head, so its header names are ASCII.
         lines.filter_map(|line| std::str::from_utf8(line.split(|byte| *byte == b':').next()?).ok())
     }
 }

@@ -41,9 +41,7 @@ pub(crate) fn add_journal_entry(transaction: &mut Transaction, name: String) {
     let written = transaction.writes.iter();
     let written = written.filter(|write| write.content.is_some() && !was_read(&write.key));
     let created = JournalEntry(written.map(|write| write.key.clone()).collect());
-    let Ok(body) = JsonBody::from_value(&created) else {
-        return;
-    };
+    let body = JsonBody::from_value(&created).expect("keys have no failing serializers");
     let content = DocumentContent {
         schema: JournalEntry::SCHEMA,
         tags: BTreeMap::new(),

@@ -80,6 +80,7 @@ impl Context {
                 cx.send(&request).await.map(drop)
             }
         };
+        // Harmless: `DryRunOperationException` is how KMS reports that the use is allowed.
         match result {
             Err(failure) if failure.code != "DryRunOperationException" => Err(failure),
             Ok(()) | Err(_) => Ok(()),

@@ -335,7 +335,7 @@ impl Platform for InMemoryPlatform {
             None => InputMembers::from(call.input),
         };
         let response = service.call(cx, call.operation, members);
-        Ok(response.await?.members())
+        Ok(response.await?.members()?)
     }
 
     fn operation(&self, service: &str, operation: &str) -> Option<&'static Operation> {

@@ -51,8 +51,17 @@ impl WatchedKind {
             name: T::KIND,
             read: |key, document| {
                 // Skip a document that cannot be decoded, such as one from a later release, as if
-                // it did not exist.
-                let view = T::view(StoredDocument::read(key, document).ok()?);
+                // it did not exist. The error is not logged, because it may quote the document.
+                let name = key.name.clone();
+                let Ok(found) = StoredDocument::read(key, document) else {
+                    tracing::warn!(
+                        kind = T::KIND,
+                        document = name,
+                        "an unreadable document is ignored"
+                    );
+                    return None;
+                };
+                let view = T::view(found);
                 let ids = T::ids(&view);
                 Some((Arc::new(view), ids))
             },
@@ -191,6 +200,7 @@ impl Mirror {
             waiters.retain(|waiter| !waiter.is_canceled());
             waiters.push(sender);
         }
+        // Harmless: dropping the sender is the signal.
         let _ = dropped.await;
     }
 
@@ -375,6 +385,7 @@ struct Change {
 
 impl MirrorEntry {
     fn view_of<T: WatchedDocument>(&self) -> Option<Arc<T::View>> {
+        // Harmless: a type of view that the kind is not watched with has no documents.
         self.view.clone()?.downcast().ok()
     }
 }

@@ -353,13 +353,18 @@ impl<T> BatchEntry<T> {
 }
 
 impl BatchResponse {
-    /// Returns the indices of the failed entries. Ids must be those of [`BatchEntry::numbered`].
-    pub fn failed_indices(&self) -> Vec<usize> {
+    /// Returns the indices of the failed entries among the `count` that were sent. If a failure has
+    /// no id from [`BatchEntry::numbered`], any entry may have failed, so all are returned.
+    pub fn failed_indices(&self, count: usize) -> Vec<usize> {
         let ids = self.failed.iter().flatten();
-        let ids = ids.filter_map(|error| error.id.parse().ok());
+        let ids = ids.map(|error| error.id.parse::<usize>().ok());
         let results = self.records.iter().enumerate();
         let results = results.filter(|(_, result)| result.error_code.is_some());
-        ids.chain(results.map(|(index, _)| index)).collect()
+        let indices = ids.chain(results.map(|(index, _)| Some(index)));
+        let known: Option<Vec<usize>> = indices
+            .map(|index| index.filter(|index| *index < count))
+            .collect();
+        known.unwrap_or_else(|| (0..count).collect())
     }
 }
 
@@ -498,6 +503,8 @@ mod tests {
         for (response, indices) in [
             (json!({"Failed": [{"Id": "2"}], "Successful": []}), vec![2]),
             (json!({"Failed": null}), vec![]),
+            (json!({"Failed": [{"Id": "x"}]}), vec![0, 1, 2]),
+            (json!({"Failed": [{"Id": "3"}]}), vec![0, 1, 2]),
             (
                 json!({"Records": [{"ErrorCode": "X"}, {"ErrorCode": null}]}),
                 vec![0],
@@ -508,7 +515,7 @@ mod tests {
             ),
         ] {
             let parsed = BatchResponse::deserialize(&response).unwrap();
-            assert_eq!(parsed.failed_indices(), indices, "{response}");
+            assert_eq!(parsed.failed_indices(3), indices, "{response}");
         }
     }
 }

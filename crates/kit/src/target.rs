@@ -308,14 +308,12 @@ impl<'a> Target<'a> {
             let end = start + batch_len(kind, &messages[start..]);
             match self.send_batch(cx, kind, &messages[start..end]).await {
                 Ok(response) => {
-                    let indices = response.failed_indices().into_iter();
-                    failed.extend(
-                        indices
-                            .map(|index| start + index)
-                            .filter(|index| *index < end),
-                    );
+                    let indices = response.failed_indices(end - start).into_iter();
+                    failed.extend(indices.map(|index| start + index));
                 }
                 Err(failure) if start == 0 => return Err(failure),
+                // Harmless: the caller gets these messages as failed, and a retry returns the
+                // cause.
                 Err(_) => {
                     failed.extend(start..messages.len());
                     break;

@@ -254,7 +254,7 @@ async fn respond(
     let model = service.model.for_request(parts);
     let is_form = matches!(model.protocol, Protocol::Query { .. });
     let response = if is_form && wants_json && parts.method == Method::GET {
-        query::encode_json(operation, &reply, &request_id)
+        query::encode_json(operation, &reply, &request_id)?
     } else {
         model.success(operation, &reply, &request_id)
     };

@@ -59,7 +59,7 @@ fn query(cx: &Context, operation: &str, more: Value) -> Result<Value, String> {
     members.extend(more.as_object().unwrap().clone());
     let members = members.clone().into();
     let response = run(crate::service().call(cx, operation, members));
-    let response = response.map(|response| response.members().into());
+    let response = response.map(|response| response.members().unwrap().into());
     response.map_err(|error| error.message().to_owned())
 }
 

@@ -300,10 +300,12 @@ impl ApiCall {
     /// Records the members of the output that contain no secrets. As on AWS, reads have none.
     pub fn set_output(&mut self, operation: &Operation, output: &SerializedOutput) {
         let issues_credentials = self.service == "sts" && operation.name != "GetCallerIdentity";
+        // Harmless: the event is still recorded without its response, as for a large output.
         if (issues_credentials || !is_read_only(operation.name))
             && output.json.len() <= OUTPUT_MAX_BYTES
+            && let Ok(members) = output.members()
         {
-            self.response = parameters::shown(operation.output, &output.members());
+            self.response = parameters::shown(operation.output, &members);
         }
     }
 

@@ -102,7 +102,7 @@ impl TestPool {
         let response = run(self.service.call(&self.cx, operation, members));
         let response =
             response.map_err(|error| format!("{}: {}", error.code().name, error.message()))?;
-        Ok(response.members().into())
+        Ok(response.members().unwrap().into())
     }
 
     fn ok(&self, operation: &str, input: Value) -> Value {

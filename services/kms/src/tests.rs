@@ -59,7 +59,7 @@ impl Client {
             self.service.call(&self.cx, operation, members).await
         });
         let response = response.map_err(|error| error.to_string())?;
-        Ok(response.members().into())
+        Ok(response.members().unwrap().into())
     }
 
     fn ok(&self, operation: &str, input: Value) -> Value {

@@ -75,7 +75,7 @@ impl TestEnv {
         let members = input.as_object().unwrap().clone().into();
         let response = run(self.service.call(&self.cx, operation, members));
         response
-            .map(|response| response.members().into())
+            .map(|response| response.members().unwrap().into())
             .map_err(|error| (error.code(), error.message().to_owned()))
     }
 

@@ -38,7 +38,7 @@ impl Client {
         Ok(if response.json.is_empty() {
             Value::Null
         } else {
-            response.members().into()
+            response.members().unwrap().into()
         })
     }
 

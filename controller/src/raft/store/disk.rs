@@ -344,6 +344,7 @@ fn next_entry(values: &mut Peekable<LogValues<'_>>) -> Result<Option<Entry>, Ope
     Ok(Some(entry))
 }
 
+// Harmless: `next_entry` consumes an item that is an error, and returns that error.
 fn is_first(item: &io::Result<(LogKey, Vec<u8>)>) -> bool {
     let key = item
         .as_ref()

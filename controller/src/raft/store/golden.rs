@@ -65,6 +65,7 @@ fn reopen(dir: &Path) -> sled::Db {
     for _ in 0..1_000 {
         match sled::open(dir) {
             Ok(db) => return db,
+            // Harmless: this is test code, and the last attempt below panics with the error.
             Err(_) => std::thread::park_timeout(std::time::Duration::from_millis(10)),
         }
     }

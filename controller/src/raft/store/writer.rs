@@ -197,6 +197,7 @@ impl Writer {
 
     /// Takes the next group of operations from the queue. If the queue is empty but purged entries
     /// remain to be deleted, returns an empty group so that the deletion continues.
+    // Harmless: the queue is empty or closed, and a closed one is reported once it is drained.
     fn take_queued(&mut self) -> DequeuedOps {
         let mut group = VecDeque::new();
         let mut bytes = 0;

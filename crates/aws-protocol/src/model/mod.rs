@@ -227,12 +227,14 @@ impl Model {
     /// Returns the shape with this name.
     pub fn shape(&self, name: &str) -> Option<&'static Shape> {
         let found = self.shapes.binary_search_by(|one| one.name.cmp(name));
+        // Harmless: the error of a binary search only means that the name is absent.
         found.ok().map(|index| self.shapes[index])
     }
 
     /// Returns the operation with this name.
     pub fn operation(&self, name: &str) -> Option<&'static Operation> {
         let found = self.operations.binary_search_by(|one| one.name.cmp(name));
+        // Harmless: the error of a binary search only means that the name is absent.
         found.ok().map(|index| &self.operations[index])
     }
 }

@@ -17,6 +17,7 @@ use super::json::{QUERY_ERROR, query_error};
 use super::rest_json;
 use crate::error::ApiError;
 use crate::model::{Model, Operation, Protocol};
+use crate::protocol::set_request_id;
 use crate::shape::{Shape, ShapeKind};
 use crate::wire::SerializedOutput;
 use crate::{cbor, codes};
@@ -24,7 +25,6 @@ use crate::{cbor, codes};
 const CBOR: HeaderValue = HeaderValue::from_static("application/cbor");
 const PROTOCOL: HeaderName = HeaderName::from_static("smithy-protocol");
 const NAME: HeaderValue = HeaderValue::from_static("rpc-v2-cbor");
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 
 /// The CBOR major types (RFC 8949) that this encoder writes.
 const NEGATIVE: u8 = 1;
@@ -86,13 +86,17 @@ fn read(value: Cbor) -> Option<Value> {
 
 /// Encodes a success response.
 pub(crate) fn encode(
+    model: &Model,
     operation: &Operation,
     output: &SerializedOutput,
     request_id: &str,
 ) -> Response<Bytes> {
     let mut body = Vec::new();
     if let Some(shape) = operation.output {
-        write(&mut body, Some(shape), &Value::Object(output.members()));
+        match output.members() {
+            Ok(members) => write(&mut body, Some(shape), &Value::Object(members)),
+            Err(error) => return encode_error(model, &error, request_id),
+        }
     }
     respond(StatusCode::OK, body, request_id)
 }
@@ -124,9 +128,7 @@ fn respond(status: StatusCode, body: Vec<u8>, request_id: &str) -> Response<Byte
         headers.insert(CONTENT_TYPE, CBOR);
     }
     headers.insert(PROTOCOL, NAME);
-    if let Ok(id) = HeaderValue::from_str(request_id) {
-        headers.insert(REQUEST_ID, id);
-    }
+    set_request_id(headers, request_id);
     response
 }
 
@@ -179,7 +181,10 @@ fn write(out: &mut Vec<u8>, shape: Option<&'static Shape>, value: &Value) {
             _ => double(out, number.as_f64().unwrap_or_default()),
         },
         (Some(ShapeKind::Blob { .. }), Value::String(encoded)) => {
-            let bytes = STANDARD.decode(encoded).unwrap_or_default();
+            // Harmless: `Blob` always serializes as base64. Any other text is sent as its own bytes.
+            let bytes = STANDARD
+                .decode(encoded)
+                .unwrap_or_else(|_| encoded.clone().into_bytes());
             write_header(out, BYTES, bytes.len() as u64);
             out.extend(bytes);
         }

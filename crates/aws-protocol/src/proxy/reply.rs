@@ -236,6 +236,7 @@ impl ResponseHead {
     /// Returns a head with status 200 and only a `Content-Type` header.
     pub fn ok(content_type: &str) -> Self {
         let mut headers = HeaderMap::new();
+        // Harmless: a response is valid without a content type.
         if let Ok(value) = HeaderValue::from_str(content_type) {
             headers.insert(CONTENT_TYPE, value);
         }
@@ -310,6 +311,7 @@ fn parse_status(fields: &Value) -> Result<StatusCode, MalformedResponse> {
     };
     let number = number.and_then(|number| u16::try_from(number).ok());
     let status = number.filter(|number| (200..600).contains(number));
+    // Harmless: the next line returns the error.
     let status = status.and_then(|number| StatusCode::from_u16(number).ok());
     status.ok_or(MalformedResponse)
 }

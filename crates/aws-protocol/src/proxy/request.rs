@@ -92,6 +92,7 @@ pub fn protocol(version: Version) -> &'static str {
 pub fn format_request_time(unix_ms: u64) -> String {
     let format =
         format_description!("[day]/[month repr:short]/[year]:[hour]:[minute]:[second] +0000");
+    // Harmless: the time is from the clock, so it can be formatted.
     OffsetDateTime::from_unix_timestamp_nanos(i128::from(unix_ms) * 1_000_000)
         .ok()
         .and_then(|time| time.format(format).ok())
@@ -169,6 +170,7 @@ pub fn body<'a>(headers: &HeaderMap, body: &'a [u8]) -> (Option<Cow<'a, str>>, b
     let is_text = content_type.is_some_and(|value| is_text(&text(value.as_bytes())));
     match std::str::from_utf8(body) {
         Ok(read) if is_text => (Some(Cow::Borrowed(read)), false),
+        // Harmless: a body that is not UTF-8 is passed in base64.
         Ok(_) | Err(_) => (Some(Cow::Owned(STANDARD.encode(body))), true),
     }
 }

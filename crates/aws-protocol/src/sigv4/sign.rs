@@ -53,6 +53,7 @@ impl Signer<'_> {
         let scope = self.scope(time);
         let head = canonical::head(parts, self.service, names, "");
         let declared = parts.headers.get(super::CONTENT_SHA256);
+        // Harmless: the server rejects the signature if the header is not the body's digest.
         let digest = declared
             .and_then(|value| value.to_str().ok())
             .map_or_else(|| hex::encode(digest(body)), str::to_owned);

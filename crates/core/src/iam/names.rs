@@ -14,7 +14,7 @@ pub fn unique_id(prefix: &str, uuid: &str) -> String {
     let digits = uuid.chars().filter_map(|c| c.to_digit(16));
     let bits = digits.fold(0_u128, |bits, digit| bits << 4 | u128::from(digit));
     let letters = (0..ID_LENGTH).map(|n| {
-        let digit = usize::try_from(bits >> (5 * n) & 31).unwrap_or_default();
+        let digit = usize::try_from(bits >> (5 * n) & 31).expect("at most 31");
         char::from(ID_DIGITS[digit])
     });
     letters.fold(prefix.to_owned(), |mut id, letter| {

@@ -39,6 +39,7 @@ impl ImageOverrides {
     /// unreadable ones count as absent.
     pub fn from_config(config: &FunctionConfig) -> Self {
         let text = config.other_fields.get(IMAGE_CONFIG);
+        // Harmless: the API validated the field against the model before it was stored.
         text.and_then(|text| crate::json::from_str(text).ok())
             .unwrap_or_default()
     }

@@ -58,6 +58,7 @@ impl LoggingConfig {
     /// that the function still runs.
     pub fn from_config(config: &FunctionConfig) -> Self {
         let stored = config.other_fields.get("LoggingConfig");
+        // Harmless: the API validated the field against the model before it was stored.
         let stored =
             stored.and_then(|text| crate::json::from_str::<StoredLoggingConfig>(text).ok());
         let Some(stored) = stored else {

@@ -76,6 +76,7 @@ impl ApplicationLevel {
     /// (<https://docs.aws.amazon.com/lambda/latest/dg/monitoring-cloudwatchlogs-log-level.html>).
     pub fn includes(self, line: &[u8]) -> bool {
         let is_object = line.trim_ascii_start().starts_with(b"{");
+        // Harmless: a function may print anything, and a line without a level counts as INFO.
         let leveled = is_object
             .then(|| serde_json::from_slice::<LevelField<'_>>(line).ok())
             .flatten();

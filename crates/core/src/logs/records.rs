@@ -52,6 +52,7 @@ impl RecordStream {
     /// have the default retention.
     pub fn new(function: &FunctionName, log_group: &GroupName) -> Self {
         let name = format!("{function} {log_group}").parse();
+        // Harmless: the name is too long, and the shorter one still identifies the function.
         Self(name.unwrap_or_else(|_| Self::prefix(function)))
     }
 

@@ -110,8 +110,7 @@ impl<S: OrderedStore> MessageGroupState<S> {
             bytes: 0,
         };
         for key in keys {
-            let value = state.store.get(&key).unwrap_or_default();
-            if let Ok(queue) = serde_json::from_slice(&value) {
+            if let Some(queue) = state.read_json(&key) {
                 state.add_queue(number(&key, 0), queue);
             }
         }
@@ -229,7 +228,14 @@ impl<S: OrderedStore> MessageGroupState<S> {
     }
 
     pub(super) fn record(&self, number: u64) -> Option<MessageRecord> {
-        serde_json::from_slice(&self.store.get(&Table::Messages.key(&[number]))?).ok()
+        self.read_json(&Table::Messages.key(&[number]))
+    }
+
+    fn read_json<T: serde::de::DeserializeOwned>(&self, key: &[u8]) -> Option<T> {
+        let value = serde_json::from_slice::<T>(&self.store.get(key)?);
+        value
+            .inspect_err(|_| self.store.report_corruption(key))
+            .ok()
     }
 
     /// Returns the first messages of an index, up to the time `last`.

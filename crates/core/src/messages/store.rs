@@ -21,6 +21,9 @@ pub trait OrderedStore {
     fn first_keys(&self, prefix: &[u8], to: &[u8], limit: usize) -> Vec<Vec<u8>> {
         self.keys(prefix, to, limit)
     }
+
+    /// Records that a value cannot be parsed. A store on a disk treats that as its failure.
+    fn report_corruption(&self, _key: &[u8]) {}
 }
 
 /// An [`OrderedStore`] in memory.

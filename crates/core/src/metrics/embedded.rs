@@ -56,6 +56,7 @@ pub fn is_name(text: &str, max: usize) -> bool {
 }
 
 /// Returns the metrics of a log line. A line that breaks the format has none.
+// Harmless: the line is stored as a log event, and AWS also extracts no metrics from it.
 pub fn read(line: &[u8]) -> Vec<Point> {
     let document = document(line).unwrap_or_default();
     let Ok(members) = crate::json::from_slice::<Map<String, Value>>(document) else {

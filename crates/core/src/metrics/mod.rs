@@ -35,8 +35,7 @@ impl Metric {
     /// Returns the metric as a single string. Keys with the same namespace sort next to each other,
     /// and so do those with the same name.
     pub fn key(&self) -> String {
-        // Strings always serialize to JSON.
-        let dimensions = serde_json::to_string(&self.dimensions).unwrap_or_default();
+        let dimensions = serde_json::to_string(&self.dimensions).expect("strings are valid JSON");
         format!("{}\n{}\n{dimensions}", self.namespace, self.name)
     }
 
@@ -47,6 +46,7 @@ impl Metric {
         Some(Self {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
+            // Harmless: `key` writes valid JSON, so any other text is not the key of a metric.
             dimensions: crate::json::from_str(dimensions).ok()?,
         })
     }

@@ -206,6 +206,7 @@ fn share_out(
         .iter()
         .take_while(|c| need.preferred.contains(&c.worker));
     let part = match u32::try_from(preferred.count()) {
+        // Harmless: there are never more workers than a `u32` counts.
         Ok(0) | Err(_) => u32::MAX,
         Ok(count) => waiting.min(free).div_ceil(count),
     };

@@ -80,7 +80,42 @@ pub struct Page {
     pub more: bool,
 }
 
+/// A stored document that is not of the type of its kind. The parser's message is omitted, because
+/// it may quote a secret.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the stored document {} {} is corrupted or from a newer release: upgrade Hearth, or restore a backup",
+    .0.kind,
+    .0.name
+)]
+pub struct UnreadableDocument(Key);
+
+impl Document {
+    /// Deserializes the body. `key` names the document in the error.
+    ///
+    /// # Errors
+    /// The body is not of this type.
+    pub fn read<T: serde::de::DeserializeOwned>(&self, key: &Key) -> Result<T, UnreadableDocument> {
+        let read = self.content.body.read();
+        read.map_err(|_| UnreadableDocument(key.clone()))
+    }
+}
+
 impl Documents {
+    /// Returns the body of a document, or `None` if there is no such document.
+    ///
+    /// # Errors
+    /// The document exists, but is not of this type.
+    pub fn read<T: super::DocumentType>(
+        &self,
+        account: &AccountId,
+        name: &str,
+    ) -> Result<Option<T>, UnreadableDocument> {
+        let key = Key::new(T::KIND, name);
+        let document = self.get(account, &key);
+        document.map(|document| document.read(&key)).transpose()
+    }
+
     /// Whether there is no document.
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()

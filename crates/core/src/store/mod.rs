@@ -10,7 +10,7 @@ mod documents;
 mod sizes;
 
 pub use document::{Blob, Document, DocumentContent, DocumentType, JsonBody, Secret};
-pub use documents::{Documents, Page};
+pub use documents::{Documents, Page, UnreadableDocument};
 use serde::{Deserialize, Serialize};
 pub use sizes::DocumentSizes;
 

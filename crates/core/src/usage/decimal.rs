@@ -25,7 +25,7 @@ pub fn rounded(number: u128, decimals: u32, shown: u32) -> String {
     let cut = 10_u128.pow(decimals.saturating_sub(shown));
     let number = number.saturating_add(cut / 2) / cut;
     let unit = 10_u128.pow(shown);
-    let width = usize::try_from(shown).unwrap_or_default();
+    let width = usize::try_from(shown).expect("a number of digits is small");
     format!("{}.{:0width$}", number / unit, number % unit)
 }
 

@@ -146,7 +146,24 @@ impl AccountNetworks {
     /// change of a subnet or security group also rewrites its VPC.
     pub const KINDS: [&str; 3] = [Vpc::KIND, Subnet::KIND, SecurityGroup::KIND];
 
+    /// Checks that all documents can be read. A conflict with an unreadable one would go unnoticed.
+    ///
+    /// # Errors
+    /// A document is not of the type of its kind.
+    pub fn check_readable(&self) -> Result<(), DefinitionError> {
+        for (key, document) in &self.documents {
+            let read = match key.kind.as_str() {
+                Vpc::KIND => document.read::<Vpc>(key).map(drop),
+                Subnet::KIND => document.read::<Subnet>(key).map(drop),
+                _ => document.read::<SecurityGroup>(key).map(drop),
+            };
+            read.map_err(|error| DefinitionError(error.to_string()))?;
+        }
+        Ok(())
+    }
+
     /// Returns the documents of one kind.
+    // Harmless: callers run `check_readable` first.
     pub fn all<T: DocumentType>(&self) -> impl Iterator<Item = NetworkEntry<'_, T>> {
         let of_kind = self.documents.iter().filter(|(key, _)| key.kind == T::KIND);
         of_kind.filter_map(|(key, document)| {
@@ -183,6 +200,7 @@ impl AccountNetworks {
         random: u64,
     ) -> Result<Transaction, DefinitionError> {
         request.check()?;
+        self.check_readable()?;
         let vpc = self.all::<Vpc>().find(|vpc| vpc.name == request.vpc_name);
         let vpc_id = vpc.as_ref().map_or(request.vpc_id.as_str(), |vpc| vpc.id);
         require(vpc_id != DEFAULT_VPC, || {
@@ -228,6 +246,7 @@ impl AccountNetworks {
     /// # Errors
     /// The operator has created no such subnet.
     pub fn remove(&self, name: &str) -> Result<Transaction, DefinitionError> {
+        self.check_readable()?;
         let mut subnets = self.all::<Subnet>().filter(|one| one.value.link.is_some());
         let subnet = subnets.find(|one| one.name == name || one.id == name);
         let missing = || format!("there is no network {name}: see `hearth networks list`");

@@ -13,7 +13,7 @@ use super::{Firewall, Interface, NetworkLink, Peer, SecurityGroup, Subnet, delet
 use crate::ids::{AccountId, NodeId};
 use crate::store::{
     DocumentType, DocumentWrite, Documents, Key, KeyPrefix, TRANSACTION_MAX, Transaction,
-    TransactionCheck,
+    TransactionCheck, UnreadableDocument,
 };
 
 /// The message for callers of a function whose subnets have no free address. The first sentence is
@@ -80,36 +80,43 @@ fn name(worker: NodeId, id: &str) -> String {
     format!("{worker}/{id}")
 }
 
-fn read<T: DocumentType>(documents: &Documents, account: &AccountId, name: &str) -> Option<T> {
-    let document = documents.get(account, &Key::new(T::KIND, name))?;
-    document.content.body.read().ok()
-}
-
 /// Returns the interfaces whose names start with `prefix`.
-fn interfaces(documents: &Documents, account: &AccountId, prefix: &str) -> Vec<Interface> {
+fn interfaces(
+    documents: &Documents,
+    account: &AccountId,
+    prefix: &str,
+) -> Vec<Result<Interface, UnreadableDocument>> {
     let prefix = KeyPrefix::new(Interface::KIND, prefix);
     let found = documents.scan(account, &prefix, None);
-    let found = found.filter_map(|(_, document)| document.content.body.read().ok());
+    let found =
+        found.map(|(name, document)| document.read(&Key::new(Interface::KIND, name.as_str())));
     found.collect()
 }
 
 /// Returns all interfaces of a worker.
+// Harmless: an unreadable document allows no traffic, and `open` reports it. An error here would
+// leave all accounts on the worker with stale firewall rules.
 pub fn assigned(documents: &Documents, worker: NodeId) -> Vec<AssignedInterface> {
+    let readable = |account: &AccountId, prefix: &str| -> Vec<Interface> {
+        let found = interfaces(documents, account, prefix).into_iter();
+        found.filter_map(Result::ok).collect()
+    };
     let mut assigned = Vec::new();
     for account in documents.accounts() {
         // Load the other workers' interfaces lazily, because only rules that name a security group
         // need them.
         let mut all = None;
-        for interface in interfaces(documents, account, &name(worker, "")) {
+        for interface in readable(account, &name(worker, "")) {
             let groups = interface.groups.iter();
-            let groups = groups.filter_map(|id| read::<SecurityGroup>(documents, account, id));
+            let groups =
+                groups.filter_map(|id| documents.read::<SecurityGroup>(account, id).ok()?);
             let rules: Vec<_> = groups.flat_map(|group| group.rules).collect();
             if rules.iter().any(|rule| matches!(rule.peer, Peer::Group(_))) {
-                all.get_or_insert_with(|| interfaces(documents, account, ""));
+                all.get_or_insert_with(|| readable(account, ""));
             }
             assigned.push(AssignedInterface {
                 account: account.clone(),
-                subnet: read(documents, account, &interface.subnet),
+                subnet: documents.read(account, &interface.subnet).ok().flatten(),
                 firewall: Firewall::from_rules(&rules, all.as_deref().unwrap_or_default()),
                 interface,
             });
@@ -134,7 +141,7 @@ pub fn close(worker: NodeId, account: &AccountId, id: &str) -> Transaction {
 /// members, such as those in a restored backup.
 ///
 /// # Errors
-/// The message for callers of the function, if no subnet fits.
+/// The message for callers of the function, if no subnet fits or a document is unreadable.
 pub fn open(
     documents: &Documents,
     worker: NodeId,
@@ -142,11 +149,21 @@ pub fn open(
     is_member: impl Fn(NodeId) -> bool,
 ) -> Result<Option<Transaction>, String> {
     let (account, own) = (&requested.account, name(worker, &requested.id));
-    if read::<Interface>(documents, account, &own).is_some() {
+    let text = |error: UnreadableDocument| error.to_string();
+    for id in &requested.groups {
+        documents.read::<SecurityGroup>(account, id).map_err(text)?;
+    }
+    if documents
+        .read::<Interface>(account, &own)
+        .map_err(text)?
+        .is_some()
+    {
         return Ok(None);
     }
     let (mut retained, mut writes) = (Vec::new(), Vec::new());
     for interface in interfaces(documents, account, "") {
+        // The addresses of an unreadable interface are unknown, and must not be assigned twice.
+        let interface = interface.map_err(text)?;
         if is_member(interface.worker) || writes.len() >= TRANSACTION_MAX / 2 {
             retained.push(interface);
         } else {
@@ -157,7 +174,7 @@ pub fn open(
     for id in &requested.subnets {
         let key = Key::new(Subnet::KIND, id);
         let found = documents.get(account, &key);
-        let subnet = found.and_then(|found| found.content.body.read::<Subnet>().ok());
+        let subnet = documents.read::<Subnet>(account, id).map_err(text)?;
         let Some((found, subnet)) = found.zip(subnet) else {
             rejection.get_or_insert_with(|| format!("the subnet {id} does not exist"));
             continue;
@@ -206,19 +223,30 @@ fn unusable_reason(
     }
     // Check here that no other account uses the same addresses. `hearth networks` cannot detect
     // that, because it reads the networks of only one account.
-    let uses_them = |account: &AccountId| {
-        let used = interfaces(documents, account, "").into_iter();
-        let used: BTreeSet<String> = used.map(|interface| interface.subnet).collect();
-        let mut subnets = used
-            .iter()
-            .filter_map(|id| read::<Subnet>(documents, account, id));
-        subnets.any(|other| other.shares_addresses(subnet))
+    let uses_them = |account: &AccountId| -> Result<bool, UnreadableDocument> {
+        let mut used = BTreeSet::new();
+        for interface in interfaces(documents, account, "") {
+            used.insert(interface?.subnet);
+        }
+        for id in &used {
+            let other = documents.read::<Subnet>(account, id)?;
+            if other.is_some_and(|other| other.shares_addresses(subnet)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     };
     let mut others = documents
         .accounts()
         .filter(|other| **other != requested.account);
-    let shared = || format!("another account uses the same addresses on {device}");
-    others.any(uses_them).then(shared)
+    // Harmless: the subnet is rejected. The error's text would name another account's resource.
+    others.find_map(|other| match uses_them(other) {
+        Ok(false) => None,
+        Ok(true) => Some(format!(
+            "another account uses the same addresses on {device}"
+        )),
+        Err(_) => Some("the stored network of another account cannot be read".to_owned()),
+    })
 }
 
 /// Returns the primary address and the other addresses of a new interface.

@@ -120,9 +120,15 @@ impl Interface {
 #[serde(rename_all = "PascalCase", default)]
 pub struct VpcConfig {
     /// The subnets in which sandboxes may get an address.
+    #[serde(deserialize_with = "null_as_empty")]
     pub subnet_ids: Vec<String>,
     /// The security groups, in ascending order and each once.
+    #[serde(deserialize_with = "null_as_empty")]
     pub security_group_ids: Vec<String>,
+}
+
+fn null_as_empty<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
+    Option::<Vec<String>>::deserialize(input).map(Option::unwrap_or_default)
 }
 
 impl VpcConfig {
@@ -131,6 +137,7 @@ impl VpcConfig {
 
     /// Parses the field. Returns `None` for a function outside of a VPC.
     pub fn from_stored_fields(retained: &BTreeMap<String, String>) -> Option<Self> {
+        // Harmless: this type reads every value that the model allows, and the API validated it.
         let mut config: Self = crate::json::from_str(retained.get(Self::MEMBER)?).ok()?;
         config.security_group_ids.sort();
         config.security_group_ids.dedup();
@@ -405,5 +412,15 @@ mod tests {
         let groups = left.all::<SecurityGroup>().map(|group| group.value.vpc);
         assert_eq!(groups.collect::<Vec<_>>(), [DEFAULT_VPC]);
         assert_eq!(left.all::<Vpc>().count(), 1);
+    }
+
+    #[test]
+    fn a_null_list_does_not_move_a_function_out_of_its_vpc() {
+        let stored = r#"{"SubnetIds":["s"],"SecurityGroupIds":null}"#;
+        let fields = BTreeMap::from([(VpcConfig::MEMBER.to_owned(), stored.to_owned())]);
+        assert_eq!(
+            VpcConfig::from_stored_fields(&fields).unwrap().subnet_ids,
+            ["s"]
+        );
     }
 }

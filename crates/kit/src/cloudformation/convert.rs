@@ -60,6 +60,7 @@ pub(super) fn to_shape(value: Value, shape: &Shape) -> Value {
         | ShapeKind::Long { .. }
         | ShapeKind::Double { .. }
         | ShapeKind::Timestamp => {
+            // Harmless: a text that is no number stays as it is, and the service rejects it.
             let parsed = value
                 .as_str()
                 .and_then(|text| hearth_core::json::from_str(text.trim()).ok());

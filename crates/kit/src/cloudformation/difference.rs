@@ -91,6 +91,7 @@ fn convert(expected: &Value, actual: &Value, shape: &Value) -> Value {
         }
         (one, Value::Array(list)) if list.len() == 1 => convert(one, &list[0], &shape[0]),
         (Value::String(json), _) if json.trim_start().starts_with('{') => {
+            // Harmless: a text that is not JSON is reported as a difference.
             let parsed = hearth_core::json::from_str::<Value>(json).ok();
             let is_same = parsed.is_some_and(|one| convert(&one, actual, shape) == one);
             if is_same { expected } else { actual }.clone()
@@ -262,6 +263,7 @@ impl ResourceType {
     /// Returns the properties that were removed from the template but need no reset, because the
     /// actual resource does not have them. The result is empty if the resource cannot be read.
     pub async fn redundant_resets(&self, job: &ResourceJob<'_>) -> Vec<String> {
+        // Harmless: without the state no reset is skipped, and the update reports its own errors.
         let actual = self.actual_state(job).await.ok().flatten();
         let Some(actual) = actual.filter(|_| self.is_readable()) else {
             return Vec::new();

@@ -445,6 +445,7 @@ fn as_property(name: &str, value: &Value, shape: Option<&'static Shape>) -> Valu
 /// URL-encoded.
 pub fn document(escaped: &str) -> Value {
     let plain = percent_encoding::percent_decode_str(escaped).decode_utf8_lossy();
+    // Harmless: a text that is not JSON is returned unchanged.
     let parsed = hearth_core::json::from_str::<Value>(&plain).ok();
     parsed
         .filter(Value::is_object)
@@ -455,6 +456,7 @@ pub fn document(escaped: &str) -> Value {
 /// return all attributes as strings. Attributes whose name ends in `Name` stay strings.
 fn typed(name: &str, value: Value) -> Value {
     let text = value.as_str().filter(|_| !name.ends_with("Name"));
+    // Harmless: a text that is not JSON is returned unchanged.
     let parsed = text.and_then(|text| hearth_core::json::from_str::<Value>(text).ok());
     let parsed = parsed.filter(|parsed| parsed.is_number() || parsed.is_boolean());
     parsed.unwrap_or(value)

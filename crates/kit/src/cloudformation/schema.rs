@@ -39,6 +39,7 @@ impl Schema {
 
     /// Parses a resource identifier, which is either its parts separated by `|`, or a JSON object.
     pub fn read_identifier(&self, provided: &str) -> Option<Map<String, Value>> {
+        // Harmless: an identifier that is not JSON is split into its parts below.
         if let Ok(Value::Object(parts)) = hearth_core::json::from_str(provided) {
             let is_whole = self.identifier.iter().all(|name| parts.contains_key(name));
             return is_whole.then_some(parts);

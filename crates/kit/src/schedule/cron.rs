@@ -72,6 +72,7 @@ impl Cron {
             let hours = self.hours.iter();
             let mut times = hours.flat_map(|hour| self.minutes.iter().map(|m| (*hour, *m)));
             times.find_map(|(hour, minute)| {
+                // Harmless: the hours and minutes were checked when the expression was parsed.
                 let at = PrimitiveDateTime::new(date, Time::from_hms(hour, minute, 0).ok()?);
                 (at > after).then_some(at)
             })
@@ -121,6 +122,7 @@ fn parse_number(text: &str, range: RangeInclusive<u16>, names: &[&str]) -> Optio
     small(number.filter(|number| range.contains(number))?)
 }
 
+// Harmless: after `None`, the expression is rejected.
 fn small(number: u16) -> Option<u8> {
     u8::try_from(if number >= 1970 {
         number - 1970
@@ -173,6 +175,7 @@ impl DaySelector {
 
 /// Returns the working day that is nearest to a day of the month of `date`, in the same month.
 fn workday(date: Date, day: u8) -> Option<Date> {
+    // Harmless: the month has no such day, so nothing matches.
     let date = date.replace_day(day).ok()?;
     let days = match date.weekday() {
         Weekday::Saturday if day == 1 => 2,

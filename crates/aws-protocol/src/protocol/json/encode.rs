@@ -9,12 +9,11 @@ use serde_json::Value;
 use super::decode::JSON;
 use crate::error::ApiError;
 use crate::model::{Model, Operation, Protocol};
-use crate::protocol::query;
+use crate::protocol::{query, set_request_id};
 use crate::shape::{Shape, ShapeKind};
 use crate::wire::SerializedOutput;
 
 pub(crate) const QUERY_ERROR: HeaderName = HeaderName::from_static("x-amzn-query-error");
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 
 /// Encodes a success response.
 pub(crate) fn encode(
@@ -27,7 +26,10 @@ pub(crate) fn encode(
         // An error prefix marks a service that also speaks CBOR, such as CloudWatch. Its timestamps
         // need a fractional part as at AWS, because CloudWatch clients compare them as strings.
         Some(shape) if !model.error_prefix.is_empty() => {
-            let mut members = Value::Object(output.members());
+            let mut members = match output.members() {
+                Ok(members) => Value::Object(members),
+                Err(error) => return encode_error(model, &error, request_id),
+            };
             with_fractions(shape, &mut members);
             members.to_string().into()
         }
@@ -85,8 +87,7 @@ pub(crate) fn encode_error(model: &Model, error: &ApiError, request_id: &str) ->
         message: message.filter(|_| !has_capital),
         capital: message.filter(|_| has_capital),
     };
-    // Serializing two strings as JSON cannot fail.
-    let body = serde_json::to_vec(&failure).unwrap_or_default();
+    let body = serde_json::to_vec(&failure).expect("strings are valid JSON");
     let mut response = respond(model, status, body.into(), request_id);
     if model.older.is_some() {
         // Add the query protocol's error code in a header, for clients that still expect the older
@@ -109,11 +110,10 @@ fn respond(model: &Model, status: StatusCode, body: Bytes, request_id: &str) -> 
     let mut response = Response::new(body);
     *response.status_mut() = status;
     let headers = response.headers_mut();
+    // Harmless: the content type consists of constants that are valid in a header.
     if let Ok(content_type) = HeaderValue::from_str(&format!("{JSON}{version}")) {
         headers.insert(CONTENT_TYPE, content_type);
     }
-    if let Ok(id) = HeaderValue::from_str(request_id) {
-        headers.insert(REQUEST_ID, id);
-    }
+    set_request_id(headers, request_id);
     response
 }

@@ -1,7 +1,7 @@
 //! Encodes outputs and errors as XML.
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
 use time::format_description::well_known::Rfc3339;
@@ -9,13 +9,13 @@ use time::format_description::well_known::Rfc3339;
 use crate::codes;
 use crate::error::ApiError;
 use crate::model::{FlattenedNames, Model, Operation, Protocol};
+use crate::protocol::set_request_id;
 use crate::shape::{Member, Shape, ShapeKind};
 use crate::types::Timestamp;
 use crate::wire::SerializedOutput;
 
 const XML: HeaderValue = HeaderValue::from_static("text/xml");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 
 /// Encodes a success response.
 pub(crate) fn encode(
@@ -26,7 +26,10 @@ pub(crate) fn encode(
 ) -> Response<Bytes> {
     let mut result = String::new();
     if let Some(shape) = operation.output {
-        let members = Value::Object(output.members());
+        let members = match output.members() {
+            Ok(members) => Value::Object(members),
+            Err(error) => return encode_error(model, &error, request_id),
+        };
         let name = format!("{}Result", operation.name);
         let mut inside = String::new();
         body(&mut inside, shape, &members, flat(model));
@@ -42,20 +45,24 @@ pub(crate) fn encode(
 }
 
 /// Encodes a success response in JSON. STS sends it to clients that accept JSON.
+///
+/// # Errors
+/// The output cannot be read.
 pub fn encode_json(
     operation: &Operation,
     output: &SerializedOutput,
     request_id: &str,
-) -> Response<Bytes> {
+) -> Result<Response<Bytes>, ApiError> {
+    let members = output.members()?;
     let reply = json!({
         (format!("{}Response", operation.name)): {
-            (format!("{}Result", operation.name)): output.members(),
+            (format!("{}Result", operation.name)): members,
             "ResponseMetadata": { "RequestId": request_id },
         },
     });
     let mut response = respond(StatusCode::OK, reply.to_string(), request_id);
     response.headers_mut().insert(CONTENT_TYPE, JSON);
-    response
+    Ok(response)
 }
 
 fn success(
@@ -136,9 +143,7 @@ pub(super) fn respond(status: StatusCode, body: String, request_id: &str) -> Res
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, XML);
-    if let Ok(id) = HeaderValue::from_str(request_id) {
-        headers.insert(REQUEST_ID, id);
-    }
+    set_request_id(headers, request_id);
     response
 }
 
@@ -222,7 +227,8 @@ fn write_flattened(
 
 /// Returns a time such as `2030-01-02T03:04:05Z`, or `2030-01-02T03:04:05.678Z`.
 fn rfc3339(time: Timestamp) -> String {
-    time.0.format(&Rfc3339).unwrap_or_default()
+    // Harmless: only a time before the year 0 cannot be formatted, and then it is left empty.
+    time.0.format(&Rfc3339).unwrap_or_else(|_| String::new())
 }
 
 /// Writes text for an element. Characters that XML cannot contain are replaced.

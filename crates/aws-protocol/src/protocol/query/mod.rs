@@ -145,7 +145,7 @@ mod tests {
         let sts = model("sts");
         let operation = sts.operation("GetCallerIdentity").unwrap();
         let output = response_of(&json!({"Account": "000000000000"}));
-        let response = super::encode_json(operation, &output, "id");
+        let response = super::encode_json(operation, &output, "id").unwrap();
         assert_eq!(response.headers()["content-type"], "application/json");
         let expected = json!({ "GetCallerIdentityResponse": {
             "GetCallerIdentityResult": { "Account": "000000000000" },

@@ -135,8 +135,11 @@ fn bound_value(
             .headers
             .get_all(wire)
             .iter()
-            .filter_map(|value| value.to_str().ok())
-            .collect(),
+            .map(|value| std::str::from_utf8(value.as_bytes()))
+            .collect::<Result<_, _>>()
+            .map_err(|_| {
+                ApiError::serialization(format!("The header {wire} is not valid UTF-8."))
+            })?,
         Location::Body | Location::Payload | Location::StatusCode => return Ok(None),
     };
     let Some(first) = texts.first() else {

@@ -10,11 +10,11 @@ use serde_json::Value;
 use super::names::{self, RenameDirection};
 use crate::error::ApiError;
 use crate::model::Operation;
+use crate::protocol::set_request_id;
 use crate::shape::{Location, Member, Shape};
 use crate::wire::SerializedOutput;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const ERROR_TYPE: HeaderName = HeaderName::from_static("x-amzn-errortype");
 
 /// Encodes a success response. If the operation has no output, the body is empty.
@@ -23,6 +23,7 @@ pub fn encode(
     output: &SerializedOutput,
     request_id: &str,
 ) -> Response<Bytes> {
+    // Harmless: the status is from AWS's model, so it is valid.
     let status = StatusCode::from_u16(operation.success).unwrap_or(StatusCode::OK);
     let Some(shape) = operation.output else {
         return respond(status, request_id, Bytes::new());
@@ -41,7 +42,7 @@ fn encode_bound(
     mut status: StatusCode,
     request_id: &str,
 ) -> Result<Response<Bytes>, ApiError> {
-    let (mut members, payload) = (output.members(), output.payload.clone());
+    let (mut members, payload) = (output.members()?, output.payload.clone());
     let mut headers = Vec::new();
     let mut structured = None;
     let mut has_body_members = false;
@@ -55,11 +56,12 @@ fn encode_bound(
                 }
             }
             Location::StatusCode => {
-                let code = members.remove(member.name).as_ref().and_then(Value::as_u64);
-                let code = code.and_then(|code| u16::try_from(code).ok());
-                status = code
-                    .and_then(|c| StatusCode::from_u16(c).ok())
-                    .unwrap_or(status);
+                if let Some(code) = members.remove(member.name).as_ref().and_then(Value::as_u64) {
+                    status = code.to_string().parse::<StatusCode>().map_err(|error| {
+                        ApiError::internal_failure("the output has an invalid status code")
+                            .with_source(error)
+                    })?;
+                }
             }
             Location::Header(wire) => {
                 if let Some(value) = members.remove(member.name) {
@@ -105,9 +107,7 @@ fn respond(status: StatusCode, request_id: &str, body: Bytes) -> Response<Bytes>
     if !is_empty {
         headers.insert(CONTENT_TYPE, JSON);
     }
-    if let Ok(id) = HeaderValue::from_str(request_id) {
-        headers.insert(REQUEST_ID, id);
-    }
+    set_request_id(headers, request_id);
     response
 }
 
@@ -127,8 +127,7 @@ pub fn encode_error(error: &ApiError, request_id: &str) -> Response<Bytes> {
         "message"
     };
     body.insert(message, error.message());
-    // Serializing strings as JSON cannot fail.
-    let body = serde_json::to_vec(&body).unwrap_or_default();
+    let body = serde_json::to_vec(&body).expect("strings are valid JSON");
     let mut response = respond(error.status(), request_id, body.into());
     let headers = response.headers_mut();
     headers.insert(ERROR_TYPE, HeaderValue::from_static(code.name));

@@ -106,6 +106,7 @@ pub(crate) fn from_text(shape: &'static Shape, text: &str) -> Result<Value, ApiE
         },
         // Timestamps in the path and the query are RFC 3339 by default. Seconds since 1970 are
         // accepted too.
+        // Harmless: a text in neither format is rejected below.
         ShapeKind::Timestamp => OffsetDateTime::parse(text, &Rfc3339)
             .ok()
             .and_then(|time| serde_json::to_value(Timestamp(time)).ok())
