@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use hearth_proto::internal::v1 as pb;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// Maximum length of each text that a gateway reports about itself.
 const TEXT_MAX: usize = 256;
@@ -26,10 +26,6 @@ pub(crate) struct ReaderGuard {
 }
 
 impl Readers {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, pb::GatewayReader>> {
-        self.readers.lock()
-    }
-
     /// Adds a gateway that starts reading. The caller limits the number of gateways.
     pub(crate) fn begin(&self, request: &pb::WatchCatalogRequest) -> ReaderGuard {
         let text = |text: &str| text.chars().take(TEXT_MAX).collect();
@@ -39,7 +35,7 @@ impl Readers {
             release: text(&request.release),
         };
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        self.lock().insert(number, reader);
+        self.readers.lock().insert(number, reader);
         ReaderGuard {
             readers: self.clone(),
             number,
@@ -48,12 +44,12 @@ impl Readers {
 
     /// Returns the gateways that currently read the catalog from this controller.
     pub(crate) fn all(&self) -> Vec<pb::GatewayReader> {
-        self.lock().values().cloned().collect()
+        self.readers.lock().values().cloned().collect()
     }
 }
 
 impl Drop for ReaderGuard {
     fn drop(&mut self) {
-        self.readers.lock().remove(&self.number);
+        self.readers.readers.lock().remove(&self.number);
     }
 }

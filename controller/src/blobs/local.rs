@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use hearth_node::disk::write_within_budget;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::read::{DigestCheck, checked};
 use super::{BlobError, BlobInfo, BlobStore, BlobStream, CHUNK_BYTES, Digest};
@@ -181,7 +181,7 @@ impl PartialFile {
                 fs::create_dir_all(parent)?;
                 sync_dir(parent.parent().unwrap_or_else(|| Path::new(".")))?;
             }
-            let _naming = lock(&naming);
+            let _naming = naming.lock();
             fs::rename(&self.path, &path)?;
             sync_dir(parent)
         })
@@ -194,10 +194,6 @@ impl Drop for PartialFile {
         // Ignore the error: a finished file has been renamed, so this path no longer exists.
         drop(fs::remove_file(&self.path));
     }
-}
-
-fn lock(naming: &Mutex<()>) -> MutexGuard<'_, ()> {
-    naming.lock()
 }
 
 fn sync_dir(dir: &Path) -> io::Result<()> {
@@ -251,7 +247,7 @@ impl BlobStore for LocalBlobs {
             }
             let (path, naming) = (self.path(expected), Arc::clone(&self.naming));
             let touched = blocking(expected, "touch", move || {
-                let _naming = lock(&naming);
+                let _naming = naming.lock();
                 touch(&path)
             });
             match touched.await {
@@ -296,7 +292,7 @@ impl BlobStore for LocalBlobs {
             info.modified,
         );
         let deleted = blocking(info.digest, "delete", move || {
-            let _naming = lock(&naming);
+            let _naming = naming.lock();
             if fs::metadata(&path)?.modified()? > listed {
                 return Ok(false);
             }

@@ -158,8 +158,7 @@ impl<M: Machine> MachineCell<M> {
         })
     }
 
-    /// Runs `f` on the state machine while no command is being applied. Lock poisoning is ignored,
-    /// because a panic in `apply` stops the Raft core and with it the process.
+    /// Runs `f` on the state machine while no command is being applied.
     pub(super) fn read<T>(&self, f: impl FnOnce(&M) -> T) -> T {
         f(&self.read_lock())
     }

@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 use tracing::{Instrument as _, debug_span, warn};
 
 use super::plan::{self, Cutoff, DAY_MS};
-use super::{SMALL, SegmentChange, SegmentStore, locked};
+use super::{SMALL, SegmentChange, SegmentStore};
 use crate::skipped::ok_or_warn;
 use crate::state::segments::SegmentInfo;
 
@@ -299,7 +299,7 @@ impl Compactor {
         let limit = plan::space_limit(sizes, each, total);
         let logs = all.iter().filter(|one| one.kind == SegmentKind::Logs);
         let full = logs.filter(|one| plan::is_full(one.bytes, limit));
-        *locked(&store.full_accounts) = full.map(|one| one.account.clone()).collect();
+        *store.full_accounts.lock() = full.map(|one| one.account.clone()).collect();
         all.retain_mut(|one| {
             one.bytes = one.bytes.saturating_sub(limit);
             one.bytes > 0

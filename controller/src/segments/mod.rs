@@ -31,7 +31,7 @@ use hearth_logstore::segment::{self, FULL_BYTES, SegmentIndex, SegmentKind};
 use hearth_node::blocking;
 use hearth_node::clock::SharedClock;
 use hearth_node::slots::Slots;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tonic::Status;
 
@@ -87,10 +87,6 @@ impl Weighter<ids::Digest, Arc<SegmentIndex>> for IndexBytes {
             .map(|one| ENTRY_BYTES + one.key.len() + one.label.len() + size_of_val(&one.ids[..]));
         (sizes.sum::<usize>() + ENTRY_BYTES) as u64
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 fn document_kind(kind: SegmentKind) -> &'static str {

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use tonic::{Request, Response, Status};
 
 use super::totals::QueryResult;
-use super::{SegmentChange, SegmentStore, locked, logs, unavailable};
+use super::{SegmentChange, SegmentStore, logs, unavailable};
 use crate::api::authorizer::{WorkerAccess, authorize, calling_worker};
 use crate::blobs::shares::{NewBlob, UploadShares};
 
@@ -107,7 +107,7 @@ impl SegmentService {
     /// Adds to an account's uploads of this minute. Returns whether it is still below its limit.
     fn count_upload(&self, account: &AccountId, kind: SegmentKind, bytes: u64) -> bool {
         let minute = self.store.clock.monotonic_ms() / 60_000;
-        let mut uploads = locked(&self.uploads);
+        let mut uploads = self.uploads.lock();
         if std::mem::replace(&mut uploads.minute, minute) != minute {
             uploads.bytes.clear();
         }
@@ -143,7 +143,7 @@ impl segment_store_server::SegmentStore for SegmentService {
         let mut kinds = SegmentKind::ALL.into_iter();
         let kind = kinds.find(|kind| kind.name() == request.kind);
         let kind = kind.ok_or_else(|| Status::invalid_argument("unknown kind of segment"))?;
-        if kind == SegmentKind::Logs && locked(&self.store.full_accounts).contains(&account) {
+        if kind == SegmentKind::Logs && self.store.full_accounts.lock().contains(&account) {
             return Err(Status::resource_exhausted(format!(
                 "the logs of account {account} have no space left: raise [segments] \
                  account_size and max_size"
