@@ -142,7 +142,7 @@ impl PermissionEvaluator for CallerPolicies {
         })
     }
 
-    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
+    fn resource_policy_allows(&self, question: &AccessQuery<'_>) -> bool {
         let access = access(&self.app, question);
         authority::resource_policy_allows(&self.app.iam.directory, &self.caller, &access)
     }

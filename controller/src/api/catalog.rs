@@ -91,7 +91,7 @@ impl Catalog for CatalogService {
         if kinds.len() > KINDS_MAX {
             return Err(Status::invalid_argument("too many kinds of documents"));
         }
-        let place = self.acquire_slot()?;
+        let slot = self.acquire_slot()?;
         let (updates, stream) = mpsc::channel(UPDATES_MAX);
         let feed = CatalogFeed {
             consensus: self.consensus.clone(),
@@ -105,7 +105,7 @@ impl Catalog for CatalogService {
         let reading = self.readers.begin(request.get_ref());
         let stop = self.stop.clone();
         tokio::spawn(async move {
-            let _held = (place, reading);
+            let _held = (slot, reading);
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = feed.updates.closed() => {}
@@ -125,7 +125,7 @@ impl Catalog for CatalogService {
         keys.map_err(|error| Status::unavailable(error.to_string()))?;
         let worker = calling_worker(&requests);
         let own = worker.map(|worker| self.followers.admit(worker));
-        let place = (own.transpose()?, self.acquire_slot()?);
+        let slot = (own.transpose()?, self.acquire_slot()?);
         let (updates, stream) = mpsc::channel(follow::UPDATES_MAX);
         let feed = follow::FollowFeed {
             worker,
@@ -138,7 +138,7 @@ impl Catalog for CatalogService {
         };
         let stop = self.stop.clone();
         tokio::spawn(async move {
-            let _held = place;
+            let _held = slot;
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = updates.closed() => {}
@@ -213,13 +213,13 @@ impl CatalogService {
     /// Reserves a slot for one more catalog reader. Fails if the maximum number of readers is
     /// connected.
     fn acquire_slot(&self) -> Result<ReaderSlot, Status> {
-        let place = ReaderSlot(Arc::clone(&self.metrics));
+        let slot = ReaderSlot(Arc::clone(&self.metrics));
         if self.metrics.catalog.readers.inc() >= READERS_MAX {
             return Err(Status::resource_exhausted(
                 "too many readers of the catalog",
             ));
         }
-        Ok(place)
+        Ok(slot)
     }
 }
 

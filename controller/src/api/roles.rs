@@ -22,9 +22,9 @@ use crate::skipped::ok_or_warn;
 
 /// Lifetime of role credentials. They are renewed halfway, so a new sandbox gets credentials with
 /// at least half of this time left.
-const LIFE_MS: u64 = 12 * 3_600_000;
+const LIFETIME_MS: u64 = 12 * 3_600_000;
 /// Remaining lifetime at which new credentials are issued.
-const RENEWED_BEFORE_MS: u64 = LIFE_MS / 2;
+const RENEWED_BEFORE_MS: u64 = LIFETIME_MS / 2;
 
 /// Issues role credentials for functions. It issues none without a master key.
 pub(crate) struct CredentialIssuer {
@@ -69,7 +69,7 @@ impl IdentityTokenIssuer {
             role,
             node_env.random.uuid(),
             UnixMs(now_ms),
-            UnixMs(now_ms + LIFE_MS),
+            UnixMs(now_ms + LIFETIME_MS),
         );
         key.sign(&claims).unwrap_or_default()
     }
@@ -156,7 +156,7 @@ impl CredentialIssuer {
                 owner,
                 None,
                 now_ms,
-                now_ms + LIFE_MS,
+                now_ms + LIFETIME_MS,
                 &keys.sessions,
                 &self.node_env.random,
             );
@@ -355,14 +355,14 @@ mod tests {
         assert!(
             matches!(&session.owner, SessionOwner::Role { name, session, .. } if name == "r" && session == "f")
         );
-        assert_eq!(session.expires_ms, UNIX_MS + LIFE_MS);
+        assert_eq!(session.expires_ms, UNIX_MS + LIFETIME_MS);
         let claims = claims(&first.identity_token);
         assert_eq!(
             (&claims["iss"], &claims["sub"]),
             (&json!("https://h"), &json!(arn("OWN:role/r")))
         );
-        assert_eq!(claims["exp"], json!((UNIX_MS + LIFE_MS) / 1_000));
-        clock.advance_ms(LIFE_MS / 2 - 1);
+        assert_eq!(claims["exp"], json!((UNIX_MS + LIFETIME_MS) / 1_000));
+        clock.advance_ms(LIFETIME_MS / 2 - 1);
         assert!(
             issuer
                 .due_credentials(&function, &state.documents, &mut issued)

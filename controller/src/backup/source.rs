@@ -1,4 +1,4 @@
-//! The places from which a backup is read: a file, or an object in an S3 bucket.
+//! The locations from which a backup is read: a file, or an object in an S3 bucket.
 
 use std::path::PathBuf;
 use std::pin::Pin;

@@ -22,7 +22,7 @@ use crate::raft::WriteSnapshot;
 /// Chunks of a file.
 pub(crate) type ChunkStream = BoxStream<'static, Result<Bytes, BackupError>>;
 
-/// The replicated state and the facts about it that a backup needs, all captured at the same
+/// The replicated state and the information about it that a backup needs, all captured at the same
 /// moment.
 pub(crate) struct MetadataSnapshot {
     pub(crate) cluster_id: String,

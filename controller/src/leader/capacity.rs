@@ -108,15 +108,17 @@ fn may_spare(
 fn holders_outside(
     table: &GrantTable,
     pool: &PoolKey,
-    place: Option<&WorkerPlacement>,
+    placement: Option<&WorkerPlacement>,
     observed: &ObservedWorkers,
 ) -> BTreeSet<NodeId> {
-    let is_constrained = place.is_some_and(WorkerPlacement::is_constrained);
+    let is_constrained = placement.is_some_and(WorkerPlacement::is_constrained);
     let is_outside = |worker: &NodeId| {
         let known = observed.worker(*worker);
-        known.map_or(is_constrained, |worker| !worker.matches_placement(place))
+        known.map_or(is_constrained, |worker| {
+            !worker.matches_placement(placement)
+        })
     };
-    let shares = place.iter().flat_map(|_| table.shares(pool));
+    let shares = placement.iter().flat_map(|_| table.shares(pool));
     shares
         .map(|(worker, _)| worker)
         .filter(is_outside)
@@ -207,12 +209,12 @@ impl LeaderTerm {
             };
             let version = serving_version(function, key.2);
             let memory_mib = requested_mib.unwrap_or(version.config.memory_mib);
-            let place = function.placement(version);
-            let place = Some(&place);
+            let placement = function.placement(version);
+            let placement = Some(&placement);
             let table = state.grants.table();
             let pool = function.pool();
             let need = CapacityNeed {
-                outside: holders_outside(table, &pool, place, observed),
+                outside: holders_outside(table, &pool, placement, observed),
                 exhausted,
                 preferred: preference.workers,
                 worker_count: observed.count(),
@@ -233,7 +235,7 @@ impl LeaderTerm {
                     .take(holders_max)
                     .chain(need.preferred.iter().copied());
                 let others = if preference.is_exclusive { 0 } else { others };
-                observed.candidates(memory_mib, place, since, &ejected, named, others)
+                observed.candidates(memory_mib, placement, since, &ejected, named, others)
             };
             let some = candidates(HOLDERS_EXAMINED, OTHERS_EXAMINED);
             let has_holders = holders().nth(HOLDERS_EXAMINED).is_none();

@@ -18,8 +18,8 @@ mod level;
 mod needs;
 mod reservations;
 mod sessions;
+mod supervisor;
 mod term;
-mod terms;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,8 +31,8 @@ use hearth_core::permits::PermitTiming;
 use hearth_core::versions::ProvisionedStatus;
 use hearth_proto::internal::v1 as pb;
 pub(crate) use needs::NEED_DEADLINE_MS;
+pub(crate) use supervisor::{LeaderDependencies, LeaderWatch, run};
 pub(crate) use term::{LeaderTerm, TaskResult};
-pub(crate) use terms::{LeaderDependencies, LeaderWatch, run};
 use tokio::sync::{mpsc, oneshot};
 
 /// Maximum events queued for the leader task. When the queue is full, senders wait. The task

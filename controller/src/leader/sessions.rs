@@ -71,8 +71,8 @@ impl Sessions {
     /// started yet.
     fn is_incarnation_starting(&self, table: &GrantTable) -> bool {
         self.opening.values().any(|opening| {
-            let life = Some(opening.registration.incarnation);
-            !opening.is_known && table.incarnation(opening.worker) == life
+            let incarnation = Some(opening.registration.incarnation);
+            !opening.is_known && table.incarnation(opening.worker) == incarnation
         })
     }
 
@@ -100,7 +100,7 @@ impl Sessions {
 }
 
 impl LeaderTerm {
-    pub(crate) fn is_life_beginning(&self) -> bool {
+    pub(crate) fn is_worker_registering(&self) -> bool {
         let consensus = &self.deps.consensus;
         consensus.read(|m| {
             self.sessions
@@ -219,8 +219,8 @@ impl LeaderTerm {
     /// Whether a valid incarnation of the worker has a session, or is about to have one.
     fn has_successor(&self, worker: NodeId) -> bool {
         let consensus = &self.deps.consensus;
-        let life = consensus.read(|m| m.state().grants.table().incarnation(worker));
-        life.is_some() && self.sessions.open.contains_key(&worker)
+        let incarnation = consensus.read(|m| m.state().grants.table().incarnation(worker));
+        incarnation.is_some() && self.sessions.open.contains_key(&worker)
     }
 
     fn end_session(&mut self, worker: NodeId) {
@@ -591,11 +591,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_life_begins_between_the_log_and_its_session() {
-        let (worker, life) = (NodeId(1), Incarnation(7));
+    fn an_incarnation_begins_between_the_log_and_its_session() {
+        let (worker, incarnation) = (NodeId(1), Incarnation(7));
         let (orders, _orders) = mpsc::channel(1);
         let registration = Registration {
-            incarnation: life,
+            incarnation,
             addr: "worker-1:9000".into(),
             memory_mib: 1_000,
             runtimes: Vec::new(),
@@ -615,7 +615,7 @@ mod tests {
             !sessions.is_incarnation_starting(&table),
             "not in the log yet"
         );
-        let _ = table.register_worker(worker, life, GrantSequence(1));
+        let _ = table.register_worker(worker, incarnation, GrantSequence(1));
         assert!(sessions.is_incarnation_starting(&table));
         sessions.opening.clear();
         assert!(!sessions.is_incarnation_starting(&table), "in session");

@@ -20,7 +20,7 @@ use super::commits::GrantCommitQueue;
 use super::needs::CapacityRequests;
 use super::reservations::Reservations;
 use super::sessions::Sessions;
-use super::terms::LeaderDependencies;
+use super::supervisor::LeaderDependencies;
 use super::{LeaderEvent, WorkerStatus};
 use crate::machine::CatalogChange;
 use crate::proposals;

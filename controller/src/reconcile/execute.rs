@@ -24,7 +24,7 @@ fn pending_versions(function: &Function) -> impl Iterator<Item = PendingVersion>
         key: function.version_key(version),
         runtime: version.config.effective_runtime().map(str::to_owned),
         memory_mib: version.config.memory_mib,
-        place: Some(function.placement(version)),
+        placement: Some(function.placement(version)),
     })
 }
 

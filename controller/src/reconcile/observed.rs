@@ -34,8 +34,8 @@ pub(crate) struct ObservedWorker {
 impl ObservedWorker {
     /// Whether this worker satisfies a function's placement constraint, so that it may run the
     /// function's sandboxes.
-    pub(crate) fn matches_placement(&self, place: Option<&WorkerPlacement>) -> bool {
-        WorkerPlacement::allows(place, &self.labels)
+    pub(crate) fn matches_placement(&self, placement: Option<&WorkerPlacement>) -> bool {
+        WorkerPlacement::allows(placement, &self.labels)
     }
 
     /// Whether the worker has sent a report in this session. `drain_sent` shows that, because the
@@ -150,12 +150,12 @@ impl ObservedWorkers {
     /// Returns the candidate workers for `LeaderPermits::plan_grow`: the `named` ones, which have
     /// permits or are preferred, and the least loaded `others` that are large enough.
     ///
-    /// Workers outside the function's `place` and `ejected` workers have no capacity, because no
+    /// Workers outside the function's `placement` and `ejected` workers have no capacity, because no
     /// requesting gateway would use them, but their idle permits may move to other workers.
     pub(crate) fn candidates(
         &self,
         memory_mib: u32,
-        place: Option<&WorkerPlacement>,
+        placement: Option<&WorkerPlacement>,
         since: MonotonicMs,
         ejected: &BTreeSet<NodeId>,
         named: impl IntoIterator<Item = NodeId>,
@@ -163,7 +163,7 @@ impl ObservedWorkers {
     ) -> Vec<Candidate> {
         let memory_mib = u64::from(memory_mib);
         let is_usable = |id: NodeId, worker: &ObservedWorker| {
-            !ejected.contains(&id) && worker.matches_placement(place)
+            !ejected.contains(&id) && worker.matches_placement(placement)
         };
         let usable = self
             .least_loaded(since)
@@ -268,13 +268,13 @@ mod tests {
     }
 
     #[test]
-    fn only_workers_in_the_place_of_a_function_have_room() {
+    fn only_workers_that_match_a_placement_have_room() {
         let mut observed = observed(&[500, 500, 0, 500]);
         for id in [2, 3] {
             let labels = &mut observed.worker_mut(NodeId(id)).unwrap().labels;
             labels.insert("gpu".into(), "yes".into());
         }
-        let place = WorkerPlacement {
+        let placement = WorkerPlacement {
             provider: "arn".into(),
             selector: Selector {
                 labels: [("gpu".into(), "yes".into())].into(),
@@ -283,7 +283,8 @@ mod tests {
         };
         let chosen = |observed: &ObservedWorkers, holders: &[u64]| -> Vec<(u64, bool)> {
             let holders = holders.iter().map(|id| NodeId(*id));
-            let found = observed.candidates(128, Some(&place), NOW, &BTreeSet::new(), holders, 9);
+            let found =
+                observed.candidates(128, Some(&placement), NOW, &BTreeSet::new(), holders, 9);
             found.iter().map(|c| (c.worker.0, c.has_capacity)).collect()
         };
         assert_eq!(chosen(&observed, &[1]), [(1, false), (2, true), (3, true)]);

@@ -58,7 +58,7 @@ pub(crate) struct PendingVersion {
     /// Memory of a sandbox, MB.
     pub memory_mib: u32,
     /// The placement constraint: where the version may run.
-    pub place: Option<WorkerPlacement>,
+    pub placement: Option<WorkerPlacement>,
 }
 
 /// A worker that could prepare a version.
@@ -79,14 +79,14 @@ impl CandidateHost {
         runtime.is_none_or(|runtime| self.runtimes.contains(runtime))
     }
 
-    fn is_in(&self, place: Option<&WorkerPlacement>) -> bool {
-        WorkerPlacement::allows(place, &self.labels)
+    fn is_in(&self, placement: Option<&WorkerPlacement>) -> bool {
+        WorkerPlacement::allows(placement, &self.labels)
     }
 
     fn suits(&self, pending: &PendingVersion) -> bool {
         self.has_runtime(pending)
             && self.memory_mib >= u64::from(pending.memory_mib)
-            && self.is_in(pending.place.as_ref())
+            && self.is_in(pending.placement.as_ref())
     }
 }
 
@@ -109,16 +109,19 @@ impl PendingVersion {
     /// Returns the reason why none of `hosts` is suitable, and the remedy.
     fn unsuitable_reason(&self, hosts: &[CandidateHost]) -> StateReason {
         let runtime = self.runtime.as_deref().unwrap_or_default();
-        let in_place = || hosts.iter().filter(|h| h.is_in(self.place.as_ref()));
-        if let Some(place) = self.place.as_ref().filter(|_| in_place().next().is_none())
-            && (place.is_constrained() || !hosts.is_empty())
+        let matching_hosts = || hosts.iter().filter(|h| h.is_in(self.placement.as_ref()));
+        if let Some(placement) = self
+            .placement
+            .as_ref()
+            .filter(|_| matching_hosts().next().is_none())
+            && (placement.is_constrained() || !hosts.is_empty())
         {
             return StateReason {
                 code: "InsufficientCapacity".to_owned(),
-                message: place.no_workers_message(),
+                message: placement.no_workers_message(),
             };
         }
-        if in_place().any(|host| host.has_runtime(self)) {
+        if matching_hosts().any(|host| host.has_runtime(self)) {
             return StateReason {
                 code: "InsufficientCapacity".to_owned(),
                 message: format!(
@@ -294,10 +297,10 @@ impl Preparations {
         let mut actions = Vec::new();
         let present = hosts.iter().map(|host| host.worker).collect();
         let workers = WorkerSnapshot { hosts, present };
-        let mut places = PreparationSlots::default();
+        let mut slots = PreparationSlots::default();
         let is_under_way = |w: &&PendingVersion| self.under_way.contains_key(&w.key);
         for pending in pending.iter().filter(is_under_way) {
-            places.take(pending);
+            slots.take(pending);
         }
         for pending in pending {
             let is_suited = hosts.iter().any(|host| host.suits(pending));
@@ -307,10 +310,10 @@ impl Preparations {
             }
             self.unsuited.remove(&pending.key);
             if !self.under_way.contains_key(&pending.key) {
-                if !places.has_one_for(pending) {
+                if !slots.has_one_for(pending) {
                     continue;
                 }
-                places.take(pending);
+                slots.take(pending);
             }
             let preparation = self
                 .under_way
@@ -321,7 +324,7 @@ impl Preparations {
             // not block one that can be prepared.
             if preparation.attempts.is_empty() {
                 self.under_way.remove(&pending.key);
-                places.give_back(pending);
+                slots.give_back(pending);
             }
         }
         actions
@@ -531,7 +534,7 @@ mod tests {
             },
             runtime: Some("python3.11".into()),
             memory_mib: 128,
-            place: None,
+            placement: None,
         }
     }
 
@@ -551,7 +554,7 @@ mod tests {
     #[test]
     fn only_workers_of_its_provider_prepare_a_version() {
         let mut f = pending_version("f");
-        f.place = Some(WorkerPlacement {
+        f.placement = Some(WorkerPlacement {
             provider: "arn:p".into(),
             selector: Selector {
                 labels: gpu(),

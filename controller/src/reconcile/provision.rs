@@ -32,7 +32,7 @@ fn is_check_due(unplaced: usize, checked_ago_ms: u64) -> bool {
 struct VersionRequirements {
     runtime: Option<String>,
     memory_mib: u32,
-    place: Option<WorkerPlacement>,
+    placement: Option<WorkerPlacement>,
 }
 
 fn needs(state: &State, pool: &PoolKey) -> Option<VersionRequirements> {
@@ -43,7 +43,7 @@ fn needs(state: &State, pool: &PoolKey) -> Option<VersionRequirements> {
     Some(VersionRequirements {
         runtime: version.config.effective_runtime().map(str::to_owned),
         memory_mib: version.config.memory_mib,
-        place: Some(function.placement(version)),
+        placement: Some(function.placement(version)),
     })
 }
 
@@ -115,7 +115,7 @@ fn hosts(
     let suitable = rooms.iter().filter_map(|(id, capacity)| {
         let worker = observed.worker(*id)?;
         let has_runtime = runtime.is_none_or(|runtime| worker.runtimes.names.contains(runtime));
-        let suits = has_runtime && worker.matches_placement(needs.place.as_ref());
+        let suits = has_runtime && worker.matches_placement(needs.placement.as_ref());
         suits.then(|| ProvisionHost {
             worker: *id,
             incarnation: worker.incarnation,
@@ -168,12 +168,12 @@ fn plan_rebalance(
     let rooms = available_memory(state, observed, since);
     for pool in table.provisioned() {
         if let Some(needs) = needs(state, pool) {
-            let place = needs.place.as_ref();
+            let placement = needs.placement.as_ref();
             // A disconnected worker keeps its share, because its labels are unknown.
             let may_stay = |id| {
                 observed
                     .worker(id)
-                    .is_none_or(|worker| worker.matches_placement(place))
+                    .is_none_or(|worker| worker.matches_placement(placement))
             };
             permits.plan_leave(table, pool, may_stay, now);
             // Rebalance only if some worker has more than one sandbox. Otherwise the spread is
@@ -196,13 +196,13 @@ fn unplaced_reason(
     observed: &ObservedWorkers,
     since: MonotonicMs,
 ) -> String {
-    let place = needs.place.as_ref();
+    let placement = needs.placement.as_ref();
     let mut available = observed.available(since);
-    let is_anyone_in = available.any(|(_, worker)| worker.matches_placement(place));
-    if let Some(place) = place.filter(|_| !is_anyone_in)
-        && (place.is_constrained() || observed.available(since).next().is_some())
+    let is_anyone_in = available.any(|(_, worker)| worker.matches_placement(placement));
+    if let Some(placement) = placement.filter(|_| !is_anyone_in)
+        && (placement.is_constrained() || observed.available(since).next().is_some())
     {
-        return place.no_workers_message();
+        return placement.no_workers_message();
     }
     if hosts.is_empty() {
         let runtime = needs.runtime.as_deref().unwrap_or_default();
@@ -223,7 +223,7 @@ fn status(
     since: MonotonicMs,
 ) -> ProvisionedStatus {
     let needs = needs(state, pool);
-    let place = needs.as_ref().and_then(|needs| needs.place.as_ref());
+    let placement = needs.as_ref().and_then(|needs| needs.placement.as_ref());
     let mut status = ProvisionedStatus {
         allocated: 0,
         available: 0,
@@ -231,7 +231,7 @@ fn status(
     };
     for (id, granted) in state.grants.table().shares(pool) {
         let reported = observed.worker(id).filter(|w| w.last_heard >= since);
-        let Some(worker) = reported.filter(|worker| worker.matches_placement(place)) else {
+        let Some(worker) = reported.filter(|worker| worker.matches_placement(placement)) else {
             continue;
         };
         if let Some(provisioned) = worker.kept.get(pool) {
@@ -251,7 +251,7 @@ impl LeaderTerm {
     pub(super) fn provision(&mut self) {
         // Wait while a restarted worker's session is about to start, so that it gets back the
         // shares of its previous incarnation before other workers take them.
-        if self.is_life_beginning() {
+        if self.is_worker_registering() {
             return;
         }
         let now = self.now();
@@ -374,7 +374,7 @@ mod tests {
     use crate::state::command::{Command, Registration};
     use crate::state::tests::history;
 
-    const LIFE: Incarnation = Incarnation(1);
+    const INCARNATION: Incarnation = Incarnation(1);
 
     fn pool() -> PoolKey {
         let (account, name) = ("123456789012".parse().unwrap(), "f".parse().unwrap());
@@ -393,7 +393,7 @@ mod tests {
     }
 
     /// The placement of functions whose provider selects workers with these labels.
-    fn place(labels: Labels) -> WorkerPlacement {
+    fn placement(labels: Labels) -> WorkerPlacement {
         WorkerPlacement {
             provider: provider_arn("us-east-1", &pool().account, "p"),
             selector: Selector {
@@ -407,7 +407,7 @@ mod tests {
         Command::RegisterWorker {
             worker: NodeId(id),
             registration: Registration {
-                incarnation: LIFE,
+                incarnation: INCARNATION,
                 addr: format!("worker-{id}:9000"),
                 memory_mib: 1_000,
                 runtimes: Vec::new(),
@@ -423,7 +423,7 @@ mod tests {
         // Keep only the commands that create the function `f`.
         commands.truncate(3);
         if let Command::CreateFunction { config, .. } = &mut commands[1] {
-            config.placement = Some(Box::new(place(Labels::new())));
+            config.placement = Some(Box::new(placement(Labels::new())));
         }
         commands.extend([
             change(VersionChange::Publish {
@@ -443,7 +443,7 @@ mod tests {
                     worker: NodeId(1),
                     pool: pool(),
                     n: 2,
-                    incarnation: LIFE,
+                    incarnation: INCARNATION,
                 }],
             },
         ]);
@@ -462,7 +462,7 @@ mod tests {
             failure: failure.map(str::to_owned),
         };
         ObservedWorker {
-            incarnation: LIFE,
+            incarnation: INCARNATION,
             memory_mib: 1_000,
             free_memory_mib,
             sandboxes: 7,
@@ -480,7 +480,7 @@ mod tests {
         for worker in [NodeId(1), NodeId(2)] {
             let renewal = Renewal {
                 worker,
-                incarnation: LIFE,
+                incarnation: INCARNATION,
                 session: 1,
                 sent_at: now,
                 pools: Vec::new(),
@@ -535,7 +535,7 @@ mod tests {
         assert_eq!((shrinks(&state), available(&state)), (vec![], 2));
         let changed = Command::PlaceFunctions {
             account: pool().account,
-            placement: place(labels),
+            placement: placement(labels),
         };
         state.apply(90, &changed);
         assert_eq!(available(&state), 0);
@@ -563,7 +563,7 @@ mod tests {
     }
 
     #[test]
-    fn many_pools_without_a_place_are_looked_at_less_often() {
+    fn many_pools_without_a_worker_are_checked_less_often() {
         for (unplaced, ago_ms, expected) in [
             (0, 0, true),
             (1, 249, false),
@@ -584,7 +584,7 @@ mod tests {
         let needs = VersionRequirements {
             runtime: Some("python3.11".to_owned()),
             memory_mib: 128,
-            place: Some(WorkerPlacement { provider, selector }),
+            placement: Some(WorkerPlacement { provider, selector }),
         };
         let mut observed = ObservedWorkers::default();
         observed.insert(NodeId(1), worker(500, 0, None));
@@ -603,7 +603,7 @@ mod tests {
         let needs = VersionRequirements {
             runtime: None,
             memory_mib: 128,
-            place: None,
+            placement: None,
         };
         for (failed, whole_mib, expected) in [
             ([false, false], 500, vec![1, 2]),

@@ -23,7 +23,7 @@ pub(crate) struct Demand {
     sandboxes: u32,
     memory_mib: u32,
     runtime: Option<String>,
-    place: Option<WorkerPlacement>,
+    placement: Option<WorkerPlacement>,
     /// The largest charge of one sandbox that a worker reports.
     pub(crate) measured_mib: Option<u32>,
 }
@@ -46,7 +46,7 @@ impl Demand {
             sandboxes,
             memory_mib: sizes.fold(latest.config.memory_mib, u32::max),
             runtime: latest.config.effective_runtime().map(str::to_owned),
-            place: Some(function.placement(latest)),
+            placement: Some(function.placement(latest)),
             measured_mib: None,
         })
     }
@@ -59,7 +59,7 @@ impl Demand {
         let runtime = self.runtime.as_ref();
         host.memory_mib >= u64::from(self.memory_mib)
             && runtime.is_none_or(|runtime| host.runtimes.contains(runtime))
-            && WorkerPlacement::allows(self.place.as_ref(), &host.labels)
+            && WorkerPlacement::allows(self.placement.as_ref(), &host.labels)
     }
 }
 
@@ -261,7 +261,7 @@ mod tests {
             sandboxes,
             memory_mib,
             runtime: None,
-            place: None,
+            placement: None,
             measured_mib: None,
         };
         let account = format!("{account:012}").parse().unwrap();
@@ -334,7 +334,7 @@ mod tests {
         let (key, mut demand) = demand(1, "f", 100, 512);
         demand.measured_mib = Some(50);
         demand.runtime = Some("java25".to_owned());
-        demand.place = Some(WorkerPlacement {
+        demand.placement = Some(WorkerPlacement {
             provider: String::new(),
             selector: Selector {
                 labels,

@@ -64,8 +64,9 @@ impl State {
         new: &WorkerPlacement,
     ) -> Vec<Effect> {
         let is_moved = |config: &FunctionConfig| {
-            let place = config.placement.as_ref();
-            place.is_some_and(|old| old.provider == new.provider && old.selector != new.selector)
+            let placement = config.placement.as_ref();
+            placement
+                .is_some_and(|old| old.provider == new.provider && old.selector != new.selector)
         };
         let moved: Vec<FunctionName> = self
             .functions
@@ -81,9 +82,9 @@ impl State {
                 let all = std::iter::once(&mut function.latest.config)
                     .chain(serving)
                     .chain(published.map(|v| &mut v.snapshot.config));
-                for place in all.filter_map(|config| config.placement.as_mut()) {
-                    if place.provider == new.provider {
-                        place.selector.clone_from(&new.selector);
+                for placement in all.filter_map(|config| config.placement.as_mut()) {
+                    if placement.provider == new.provider {
+                        placement.selector.clone_from(&new.selector);
                     }
                 }
             });

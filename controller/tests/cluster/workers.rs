@@ -345,7 +345,7 @@ async fn a_lowered_limit_is_asked_back_from_the_worker() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_older_life_of_a_worker_is_sent_away_for_good() {
+async fn an_older_incarnation_of_a_worker_is_sent_away_for_good() {
     let cluster = Cluster::start(1).await;
     let new = ScriptedWorker::start(&cluster, 11, 5).await;
     let old = ScriptedWorker::start(&cluster, 11, 4).await;

@@ -412,14 +412,14 @@ impl Client {
 /// Returns the cached value, or creates and caches it. A failure is not cached: otherwise a node
 /// that had no free file descriptors for a moment could never send again.
 fn get_or_try_init<T>(
-    place: &OnceLock<T>,
+    cell: &OnceLock<T>,
     build: impl FnOnce() -> Result<T, String>,
 ) -> Result<&T, String> {
-    if let Some(created) = place.get() {
+    if let Some(created) = cell.get() {
         return Ok(created);
     }
     let created = build()?;
-    Ok(place.get_or_init(|| created))
+    Ok(cell.get_or_init(|| created))
 }
 
 fn build() -> Result<reqwest::Client, String> {
@@ -465,10 +465,10 @@ mod tests {
 
     #[test]
     fn a_value_that_could_not_be_made_is_made_later() {
-        let place = OnceLock::<u8>::new();
-        let failed = get_or_try_init(&place, || Err("no CAs".to_owned()));
+        let cell = OnceLock::<u8>::new();
+        let failed = get_or_try_init(&cell, || Err("no CAs".to_owned()));
         assert_eq!(failed, Err("no CAs".to_owned()));
-        assert_eq!(get_or_try_init(&place, || Ok(1)), Ok(&1));
-        assert_eq!(get_or_try_init(&place, || Ok(2)), Ok(&1), "it is made once");
+        assert_eq!(get_or_try_init(&cell, || Ok(1)), Ok(&1));
+        assert_eq!(get_or_try_init(&cell, || Ok(2)), Ok(&1), "it is made once");
     }
 }

@@ -98,7 +98,7 @@ mod tests {
         assert_eq!(in_hash_set_order(members("Q A")), ["Q", "A"]);
         let more = members("Q A b c d e f g h i j k l");
         let listed = in_hash_set_order(more);
-        let place = |name| listed.iter().position(|member| *member == name);
-        assert!(place("A") < place("Q"));
+        let position = |name| listed.iter().position(|member| *member == name);
+        assert!(position("A") < position("Q"));
     }
 }

@@ -146,7 +146,7 @@ struct Reader<'t> {
     copies: Allowance,
 }
 
-/// A value's place in the YAML document: its nesting depth, and its path if it is in one of the top
+/// A value's position in the YAML document: its nesting depth, and its path if it is in one of the top
 /// levels.
 #[derive(Clone, Copy)]
 struct Position<'p> {

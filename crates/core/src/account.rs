@@ -14,7 +14,7 @@ pub const ORGANIZATION_ID: &str = "o-hearth0000";
 /// account's id and a dot follow it.
 const STORAGE_PREFIX: &str = "acct-";
 
-/// The stage in the life of an account.
+/// The stage in the lifecycle of an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum AccountState {

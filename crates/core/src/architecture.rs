@@ -72,19 +72,20 @@ impl Function {
     /// architecture of its machine code, and of its account.
     pub fn placement(&self, version: &FunctionVersion) -> WorkerPlacement {
         let provided = version.config.placement.as_deref();
-        let is_fixed = provided.is_some_and(|place| !place.selector.architectures.is_empty());
+        let is_fixed =
+            provided.is_some_and(|placement| !placement.selector.architectures.is_empty());
         let code = required(&version.config, &version.code).filter(|_| !is_fixed);
         let architecture = code.map(|code| code.architecture.clone());
-        let mut place = provided.cloned().unwrap_or_else(|| WorkerPlacement {
+        let mut placement = provided.cloned().unwrap_or_else(|| WorkerPlacement {
             provider: architecture.clone().unwrap_or_default(),
             selector: Selector::default(),
         });
-        place.selector.architectures.extend(architecture);
-        place.selector.account = Some(PlacedAccount {
+        placement.selector.architectures.extend(architecture);
+        placement.selector.account = Some(PlacedAccount {
             id: self.account.clone(),
             reserved_workers: self.isolation.reserved_workers,
         });
-        place
+        placement
     }
 }
 

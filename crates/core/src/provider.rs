@@ -261,8 +261,8 @@ pub struct WorkerPlacement {
 impl WorkerPlacement {
     /// Whether a version may run on a worker with these labels. A version without a placement may
     /// run on any worker.
-    pub fn allows(place: Option<&Self>, labels: &Labels) -> bool {
-        place.is_none_or(|place| place.selector.selects(labels))
+    pub fn allows(placement: Option<&Self>, labels: &Labels) -> bool {
+        placement.is_none_or(|placement| placement.selector.selects(labels))
     }
 
     /// Whether the version needs particular workers. Otherwise it only avoids reserved ones.
@@ -509,12 +509,12 @@ mod tests {
             "PropagateTags": {"Mode": "Explicit", "ExplicitTags": {"gpu": "yes"}},
             "InstanceRequirements": {"Architectures": ["x86_64"]},
         });
-        let place = WorkerPlacement {
+        let placement = WorkerPlacement {
             provider: "arn".into(),
             selector: build_provider(fields).unwrap().selector(),
         };
         assert!(
-            place
+            placement
                 .no_workers_message()
                 .ends_with("(architecture=x86_64, gpu=yes).")
         );

@@ -265,16 +265,16 @@ impl FunctionVersion {
     /// Returns the size in bytes of the data that is copied from other resources: the capacity
     /// provider's selector, the layers' archive references, and the signers of the code.
     fn copied_bytes(&self) -> usize {
-        let place = self.config.placement.as_ref();
-        let place = place.map_or(0, |place| {
-            60 + place.provider.len() + place.selector.metadata_bytes()
+        let placement = self.config.placement.as_ref();
+        let placement = placement.map_or(0, |placement| {
+            60 + placement.provider.len() + placement.selector.metadata_bytes()
         });
         let layers = self.config.layer_contents.iter();
         let layers: usize = layers.map(|layer| 130 + signers_bytes(layer)).sum();
         let packages = self.config.layer_contents.iter().chain([&self.code]);
         let machine_code = packages.filter_map(|package| package.machine_code.as_ref());
         let machine_code: usize = machine_code.map(|code| 60 + code.file.len()).sum();
-        place + layers + machine_code + signers_bytes(&self.code)
+        placement + layers + machine_code + signers_bytes(&self.code)
     }
 }
 

@@ -185,8 +185,9 @@ fn evaluate_policies<T>(
     access: &AccessRequest<'_>,
     inspect: impl FnOnce(&Request<'_>) -> T,
 ) -> T {
-    let facts = ConditionContext::for_caller(directory, caller, access.region, access.unix_ms);
-    let mut context = facts.context();
+    let condition_keys =
+        ConditionContext::for_caller(directory, caller, access.region, access.unix_ms);
+    let mut context = condition_keys.context();
     if access.context.contains(&("aws:viaawsservice", "true")) {
         context.retain(|(key, _)| *key != "aws:viaawsservice");
     }
@@ -323,83 +324,83 @@ impl ConditionContext {
     /// Returns the condition keys that every request has, signed or not: its source IP address, its
     /// region and its time.
     pub fn for_any_request(source: Option<RequestSource>, region: &str, unix_ms: u64) -> Self {
-        let mut facts = Self::default();
-        facts.add("aws:currenttime", date(unix_ms));
-        facts.add("aws:epochtime", (unix_ms / 1_000).to_string());
+        let mut condition_keys = Self::default();
+        condition_keys.add("aws:currenttime", date(unix_ms));
+        condition_keys.add("aws:epochtime", (unix_ms / 1_000).to_string());
         // The cluster's own work crosses no network, so it counts as secure.
         let tls_version = source.map_or(Some("1.3"), |source| source.tls_version);
-        facts.add(SECURE_TRANSPORT, tls_version.is_some().to_string());
+        condition_keys.add(SECURE_TRANSPORT, tls_version.is_some().to_string());
         match tls_version {
-            Some(version) => facts.add("s3:tlsversion", version),
-            None => facts.declare("s3:tlsversion"),
+            Some(version) => condition_keys.add("s3:tlsversion", version),
+            None => condition_keys.declare("s3:tlsversion"),
         }
-        facts.add("aws:requestedregion", region);
+        condition_keys.add("aws:requestedregion", region);
         // Set the keys that AWS always sets to false instead of omitting them. Otherwise policies
         // that deny `{"Bool":{"aws:ViaAWSService":"false"}}` would have no effect.
-        facts.add("aws:viaawsservice", "false");
+        condition_keys.add("aws:viaawsservice", "false");
         if let Some(source) = source {
-            facts.add("aws:sourceip", source.ip.to_canonical().to_string());
+            condition_keys.add("aws:sourceip", source.ip.to_canonical().to_string());
         }
-        facts
+        condition_keys
     }
 
     /// Returns the condition keys that describe a caller, which are the same for all its requests.
     pub fn for_caller(directory: &Directory, caller: &Caller, region: &str, unix_ms: u64) -> Self {
-        let mut facts = Self::for_any_request(caller.source, region, unix_ms);
+        let mut condition_keys = Self::for_any_request(caller.source, region, unix_ms);
         if let Identity::Service { name, source_arn } = &caller.identity {
-            facts.add("aws:principalisawsservice", "true");
-            facts.add("aws:principalservicename", name.as_str());
-            facts.add("aws:sourcearn", source_arn.as_str());
-            facts.add("aws:sourceaccount", caller.account.as_str());
-            facts.add("aws:sourceorgid", ORGANIZATION_ID);
+            condition_keys.add("aws:principalisawsservice", "true");
+            condition_keys.add("aws:principalservicename", name.as_str());
+            condition_keys.add("aws:sourcearn", source_arn.as_str());
+            condition_keys.add("aws:sourceaccount", caller.account.as_str());
+            condition_keys.add("aws:sourceorgid", ORGANIZATION_ID);
             // An SNS topic's default policy tests the legacy key `aws:SourceOwner` instead of
             // `aws:SourceAccount`. Set it so that CloudWatch alarms can publish to such a topic.
             if name == "cloudwatch.amazonaws.com" {
-                facts.add("aws:sourceowner", caller.account.as_str());
+                condition_keys.add("aws:sourceowner", caller.account.as_str());
             }
-            return facts;
+            return condition_keys;
         }
         let principal = caller.role_arn().unwrap_or_else(|| caller.arn());
-        facts.add("aws:userid", caller.user_id());
-        facts.add("aws:principalarn", principal);
-        facts.add("aws:principalaccount", caller.account.as_str());
+        condition_keys.add("aws:userid", caller.user_id());
+        condition_keys.add("aws:principalarn", principal);
+        condition_keys.add("aws:principalaccount", caller.account.as_str());
         if caller.identity != Identity::Anonymous {
-            facts.add("aws:principalorgid", ORGANIZATION_ID);
+            condition_keys.add("aws:principalorgid", ORGANIZATION_ID);
         }
-        facts.add("aws:principalisawsservice", "false");
+        condition_keys.add("aws:principalisawsservice", "false");
         // "This key is included in the request context only when the principal uses temporary
         // credentials". The value is false, because Hearth has no MFA devices.
         if caller.issued_ms.is_some() {
-            facts.add("aws:multifactorauthpresent", "false");
+            condition_keys.add("aws:multifactorauthpresent", "false");
         }
         // An issue time of 0 means that the session token does not record when it was issued.
         if let Some(issued_ms) = caller.issued_ms.filter(|at_ms| *at_ms > 0) {
-            facts.add("aws:tokenissuetime", date(issued_ms));
+            condition_keys.add("aws:tokenissuetime", date(issued_ms));
         }
         let none = SessionAttributes::default();
         let (kind, session) = match &caller.identity {
             Identity::Anonymous => ("Anonymous", &none),
             Identity::Root | Identity::Service { .. } => ("Account", &none),
             Identity::User { name, .. } => {
-                facts.add("aws:username", name.as_str());
+                condition_keys.add("aws:username", name.as_str());
                 ("User", &none)
             }
             Identity::Role { attributes, .. } => ("AssumedRole", &**attributes),
             Identity::Federated { attributes, .. } => ("FederatedUser", &**attributes),
         };
-        facts.add("aws:principaltype", kind);
+        condition_keys.add("aws:principaltype", kind);
         let (record, none) = (identity(directory, caller), BTreeMap::new());
         let tags = record.as_ref().map_or(&none, |record| &record.entity.tags);
         for (tag, value) in session.principal_tags(tags) {
-            facts.add_tag("aws:principaltag", tag, value);
+            condition_keys.add_tag("aws:principaltag", tag, value);
         }
         if let Some(source) = &session.source_identity {
-            facts.add("aws:sourceidentity", source.as_str());
+            condition_keys.add("aws:sourceidentity", source.as_str());
         }
         if let Some(claims) = &session.web_identity {
-            facts.add_web_identity(caller.account.as_str(), claims);
+            condition_keys.add_web_identity(caller.account.as_str(), claims);
         }
-        facts
+        condition_keys
     }
 
     /// Adds the keys of a session that was created with an OpenID Connect token.
@@ -529,13 +530,13 @@ mod tests {
     #[test]
     fn a_token_that_does_not_say_when_it_was_issued_has_no_time() {
         for (issued_ms, has_time) in [(0, false), (5_000, true)] {
-            let facts = ConditionContext::for_caller(
+            let condition_keys = ConditionContext::for_caller(
                 &InMemoryPlatform::directory(&caller(0).account, []),
                 &caller(issued_ms),
                 "r",
                 9_000,
             );
-            let mut keys = facts.context().into_iter().map(|(key, _)| key);
+            let mut keys = condition_keys.context().into_iter().map(|(key, _)| key);
             assert_eq!(keys.any(|key| key == "aws:tokenissuetime"), has_time);
         }
     }
@@ -562,8 +563,8 @@ mod tests {
             ..caller(5_000)
         };
         let directory = InMemoryPlatform::directory(&caller.account, [role]);
-        let facts = ConditionContext::for_caller(&directory, &caller, "r", 9_000);
-        let context = facts.context();
+        let condition_keys = ConditionContext::for_caller(&directory, &caller, "r", 9_000);
+        let context = condition_keys.context();
         assert!(context.contains(&("aws:sourceidentity", "alice")));
         assert!(context.contains(&("aws:principaltag/team", "blue")));
         assert!(!context.contains(&("aws:principaltag/team", "red")));
@@ -685,8 +686,8 @@ mod tests {
             ),
         ] {
             let directory = InMemoryPlatform::directory(&caller.account, [user(condition)]);
-            let is_let = check(&directory, &caller, &REQUEST).is_ok();
-            assert_eq!(is_let, expected, "{condition}");
+            let is_allowed = check(&directory, &caller, &REQUEST).is_ok();
+            assert_eq!(is_allowed, expected, "{condition}");
         }
     }
 

@@ -216,7 +216,7 @@ impl PermissionEvaluator for TagOnCreatePermissions {
         Ok(())
     }
 
-    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
+    fn resource_policy_allows(&self, question: &AccessQuery<'_>) -> bool {
         let tag = AccessQuery::new(&self.tag_action, question.resource);
         self.permissions.resource_policy_allows(question)
             && (question.action != self.create_action

@@ -73,44 +73,44 @@ fn request_keys(
     operation: &Operation,
     input: &Map<String, Value>,
 ) -> ConditionContext {
-    let mut facts = ConditionContext::default();
+    let mut condition_keys = ConditionContext::default();
     let members = operation.input.map(Shape::members).unwrap_or_default();
     for &(key, path) in table {
         let first = path.split('.').next();
         if path.is_empty() || members.iter().any(|member| Some(member.name) == first) {
-            facts.declare(key);
+            condition_keys.declare(key);
         }
         for value in values_at(input, path) {
             match value {
-                Value::String(text) => facts.add(key, text.clone()),
-                Value::Bool(_) | Value::Number(_) => facts.add(key, value.to_string()),
+                Value::String(text) => condition_keys.add(key, text.clone()),
+                Value::Bool(_) | Value::Number(_) => condition_keys.add(key, value.to_string()),
                 Value::Null | Value::Array(_) | Value::Object(_) => {}
             }
         }
     }
-    facts.declare("aws:requesttag/");
-    facts.declare("aws:tagkeys");
+    condition_keys.declare("aws:requesttag/");
+    condition_keys.declare("aws:tagkeys");
     for path in TAG_MEMBERS {
         let is_map = input.get(path).is_some_and(Value::is_object);
         for tags in values_at(input, path) {
-            add_request_tags(&mut facts, tags, is_map);
+            add_request_tags(&mut condition_keys, tags, is_map);
         }
     }
-    facts
+    condition_keys
 }
 
 /// Adds the condition keys for a request's tags. `tags` is a map of tags, one tag with a key and a
 /// value, or the key of a tag to remove.
-fn add_request_tags(facts: &mut ConditionContext, tags: &Value, is_map: bool) {
+fn add_request_tags(condition_keys: &mut ConditionContext, tags: &Value, is_map: bool) {
     let text = |names: [&str; 3]| names.iter().find_map(|name| tags.get(name)?.as_str());
     match tags {
-        Value::String(key) => facts.add("aws:tagkeys", key.clone()),
+        Value::String(key) => condition_keys.add("aws:tagkeys", key.clone()),
         Value::Object(map) if is_map => {
             for (key, value) in map.iter().take(VALUES_MAX) {
-                facts.add_request_tag(key, value.as_str().unwrap_or_default());
+                condition_keys.add_request_tag(key, value.as_str().unwrap_or_default());
             }
         }
-        _ => facts.add_request_tag(
+        _ => condition_keys.add_request_tag(
             text(["Key", "TagKey", "key"]).unwrap_or_default(),
             text(["Value", "TagValue", "value"]).unwrap_or_default(),
         ),
@@ -181,14 +181,14 @@ impl RequestPermissions {
         else {
             return Ok(false);
         };
-        let mut facts = ConditionContext::default();
+        let mut condition_keys = ConditionContext::default();
         if let Some(arn) = Arn::parse(&resource) {
             let owner = arn.owner().unwrap_or_else(|| cx.account().clone());
             if let Some(tags) = cx.platform.tags(&cx.in_account(&owner), arn).await? {
-                facts.add_resource_tags(arn.service, &tags);
+                condition_keys.add_resource_tags(arn.service, &tags);
             }
         }
-        self.resources().loaded.insert(resource, facts);
+        self.resources().loaded.insert(resource, condition_keys);
         Ok(true)
     }
 
@@ -233,11 +233,11 @@ impl PermissionEvaluator for RequestPermissions {
         )
     }
 
-    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
+    fn resource_policy_allows(&self, question: &AccessQuery<'_>) -> bool {
         self.evaluate(
             question,
             |full| self.caller.resource_policy_allows(full),
-            |is_let| *is_let,
+            |is_allowed| *is_allowed,
         )
     }
 }

@@ -46,11 +46,15 @@ fn millis(time: std::time::Duration) -> u64 {
 }
 
 impl InMemoryPlatform {
-    fn keep(&self, message: OutgoingMessage, terms: Option<MessageOptions>) -> Result<SendReceipt> {
+    fn keep(
+        &self,
+        message: OutgoingMessage,
+        options: Option<MessageOptions>,
+    ) -> Result<SendReceipt> {
         self.begin_call()?;
         let now = UnixMs(self.unix_ms());
-        let queue_options = terms.map(|terms| {
-            QueueMessageOptions::new(now, millis(terms.keep), terms.group, terms.unique)
+        let queue_options = options.map(|options| {
+            QueueMessageOptions::new(now, millis(options.keep), options.group, options.unique)
         });
         let id = message.id.clone();
         let command = Command::Append {
@@ -137,8 +141,8 @@ impl Messages for InMemoryPlatform {
         self.keep(message, None).map(drop)
     }
 
-    async fn send(&self, message: OutgoingMessage, terms: MessageOptions) -> Result<SendReceipt> {
-        self.keep(message, Some(terms))
+    async fn send(&self, message: OutgoingMessage, options: MessageOptions) -> Result<SendReceipt> {
+        self.keep(message, Some(options))
     }
 
     async fn count(&self, target: &Target) -> Result<QueueCounts> {

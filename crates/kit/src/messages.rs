@@ -108,7 +108,7 @@ pub trait Messages: Debug + Send + Sync {
     }
 
     /// Stores a message of a queue, as `append` does.
-    async fn send(&self, message: OutgoingMessage, terms: MessageOptions) -> Result<SendReceipt>;
+    async fn send(&self, message: OutgoingMessage, options: MessageOptions) -> Result<SendReceipt>;
 
     /// Counts the messages of a target that is a queue.
     async fn count(&self, target: &Target) -> Result<QueueCounts>;

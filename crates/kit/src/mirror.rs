@@ -414,22 +414,22 @@ impl State {
             Some(known) => known.snapshot,
             None => 0,
         };
-        let place = (change.account, change.name);
+        let owner_and_name = (change.account, change.name);
         let own = Arc::make_mut(own);
         let old = own
-            .get_mut(&place.1)
+            .get_mut(&owner_and_name.1)
             .map(|known| std::mem::take(&mut known.ids));
         for id in old.into_iter().flatten() {
-            if of_kind.ids.get(&id) == Some(&place) {
+            if of_kind.ids.get(&id) == Some(&owner_and_name) {
                 Arc::make_mut(&mut of_kind.ids).remove(&id);
             }
         }
         if is_of_stream && change.view.is_none() {
-            own.remove(&place.1);
+            own.remove(&owner_and_name.1);
             return;
         }
         for id in &change.ids {
-            Arc::make_mut(&mut of_kind.ids).insert(id.clone(), place.clone());
+            Arc::make_mut(&mut of_kind.ids).insert(id.clone(), owner_and_name.clone());
         }
         let known = MirrorEntry {
             revision: change.revision,
@@ -437,7 +437,7 @@ impl State {
             view: change.view,
             ids: change.ids,
         };
-        own.insert(place.1, known);
+        own.insert(owner_and_name.1, known);
     }
 
     /// Removes the documents that were not in the complete snapshot taken at log index `index`.

@@ -54,9 +54,9 @@ impl<T> SortedPage<T> {
         if after.is_some_and(|after| !is_before(after, &key)) {
             return;
         }
-        let place = self.items.partition_point(|(one, _)| is_before(one, &key));
-        if place <= self.limit {
-            self.items.insert(place, (key, item));
+        let position = self.items.partition_point(|(one, _)| is_before(one, &key));
+        if position <= self.limit {
+            self.items.insert(position, (key, item));
             self.items.truncate(self.limit + 1);
         }
     }

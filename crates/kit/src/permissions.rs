@@ -45,7 +45,7 @@ pub trait PermissionEvaluator: Send + Sync {
 
     /// Whether the resource policy alone allows the caller to perform the action. Used for
     /// cross-account callers. By default, a policy that allows the action to all principals counts.
-    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
+    fn resource_policy_allows(&self, question: &AccessQuery<'_>) -> bool {
         let request = Request {
             callers: &[],
             action: question.action,
@@ -74,7 +74,7 @@ impl PermissionEvaluator for NoPermissions {
         )))
     }
 
-    fn is_let(&self, _: &AccessQuery<'_>) -> bool {
+    fn resource_policy_allows(&self, _: &AccessQuery<'_>) -> bool {
         false
     }
 }
@@ -122,7 +122,7 @@ impl Permissions {
 
     /// Whether the resource policy alone allows the caller to perform the action.
     pub fn resource_policy_allows(&self, question: &AccessQuery<'_>) -> bool {
-        self.0.is_let(question)
+        self.0.resource_policy_allows(question)
     }
 }
 

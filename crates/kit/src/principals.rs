@@ -146,8 +146,8 @@ impl Context {
     /// # Errors
     /// The caller's policies do not allow it, or the role belongs to another account.
     pub fn check_pass_role(&self, role: &str, service: &str) -> Result<(), Error> {
-        let mut facts = ConditionContext::default();
-        facts.add("iam:passedtoservice", service);
+        let mut condition_keys = ConditionContext::default();
+        condition_keys.add("iam:passedtoservice", service);
         if let Some((owner, key)) = role_key_from_arn(role) {
             let mirror = self.platform.mirror();
             if mirror.are_separate_accounts(self.account(), &owner) {
@@ -157,10 +157,10 @@ impl Context {
             }
             let record = mirror.get::<IamEntity>(&owner, &key.document());
             let tags = record.map(|record| record.entity.tags.clone());
-            facts.add_resource_tags("iam", &tags.unwrap_or_default());
+            condition_keys.add_resource_tags("iam", &tags.unwrap_or_default());
         }
         self.permissions.check_access(&AccessQuery {
-            context: &facts.context(),
+            context: &condition_keys.context(),
             ..AccessQuery::new("iam:PassRole", role)
         })
     }
@@ -174,14 +174,16 @@ struct ServiceLinked {
 impl PermissionEvaluator for ServiceLinked {
     fn check(&self, question: &AccessQuery<'_>) -> Result<(), Error> {
         let (action, resource) = (question.action, question.resource);
-        self.is_let(question).then_some(()).ok_or_else(|| {
-            Error::access_denied(format!(
-                "The service is not authorized to perform: {action} on resource: {resource}"
-            ))
-        })
+        self.resource_policy_allows(question)
+            .then_some(())
+            .ok_or_else(|| {
+                Error::access_denied(format!(
+                    "The service is not authorized to perform: {action} on resource: {resource}"
+                ))
+            })
     }
 
-    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
+    fn resource_policy_allows(&self, question: &AccessQuery<'_>) -> bool {
         let has_action = |action: &&str| is_like(action, question.action);
         question.is_own
             && self.actions.iter().any(has_action)
@@ -225,7 +227,7 @@ impl PermissionEvaluator for ForwardAccessSession {
         self.evaluate(question, |full| self.caller.check_access(full))
     }
 
-    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
+    fn resource_policy_allows(&self, question: &AccessQuery<'_>) -> bool {
         self.evaluate(question, |full| self.caller.resource_policy_allows(full))
     }
 }

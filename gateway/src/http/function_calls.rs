@@ -175,7 +175,7 @@ impl PermissionEvaluator for ObservedPermissions {
         self.permissions.check_access(query)
     }
 
-    fn is_let(&self, query: &AccessQuery<'_>) -> bool {
+    fn resource_policy_allows(&self, query: &AccessQuery<'_>) -> bool {
         self.permissions.resource_policy_allows(query)
     }
 }

@@ -129,7 +129,7 @@ impl PermissionEvaluator for Policies {
         checked.map_err(|error| Error::access_denied(error.message))
     }
 
-    fn is_allowed(&self, question: &AccessQuery<'_>) -> bool {
+    fn resource_policy_allows(&self, question: &AccessQuery<'_>) -> bool {
         authority::resource_policy_allows(&self.directory, &self.caller, &access(question))
     }
 }

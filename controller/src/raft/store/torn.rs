@@ -64,7 +64,7 @@ fn copy_others(from: &Path, to: &Path, name: &str) {
 
 /// Simulates power cuts by truncating the engine's data file `name` at many offsets, and checks
 /// what survives each.
-fn cut_at_many_places(open: OpenEngineFn, name: &str) {
+fn cut_at_many_offsets(open: OpenEngineFn, name: &str) {
     let live = tempfile::tempdir().unwrap();
     let others = tempfile::tempdir().unwrap();
     let file = live.path().join(name);
@@ -125,10 +125,10 @@ fn cut_at_many_places(open: OpenEngineFn, name: &str) {
 
 #[test]
 fn sled_keeps_what_was_synced_and_a_first_part_of_the_rest() {
-    cut_at_many_places(|dir| MachineStorage.open_log(dir), "db");
+    cut_at_many_offsets(|dir| MachineStorage.open_log(dir), "db");
 }
 
 #[test]
 fn fjall_keeps_what_was_synced_and_a_first_part_of_the_rest() {
-    cut_at_many_places(|dir| MachineStorage.open_message_log(dir), "0.jnl");
+    cut_at_many_offsets(|dir| MachineStorage.open_message_log(dir), "0.jnl");
 }

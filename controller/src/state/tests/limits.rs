@@ -62,7 +62,7 @@ fn longest_timeout_is_never_forgotten_while_it_may_matter() {
 }
 
 #[test]
-fn a_new_life_of_a_worker_frees_what_the_old_one_held() {
+fn a_new_incarnation_of_a_worker_frees_what_the_old_one_held() {
     let mut state = active();
     assert_eq!(state.apply(4, &register(1, 7)).0, Reply::Done);
     let (Reply::Grants(outcomes), _) = state.apply(5, &grow(1, 7, None, 10)) else {
@@ -103,7 +103,7 @@ fn grants_of_an_older_leader_are_void() {
 }
 
 #[test]
-fn health_of_an_older_life_is_void() {
+fn health_of_an_older_incarnation_is_void() {
     let mut state = configured();
     state.apply(2, &register(1, 2));
     let health = |incarnation, reachable| Command::SetWorkerHealth {

@@ -93,10 +93,16 @@ fn commands() -> impl Strategy<Value = Command> {
             account: account(),
             name: name(t)
         }),
-        worker.clone().prop_map(|(id, life)| register(id, life)),
+        worker
+            .clone()
+            .prop_map(|(id, incarnation)| register(id, incarnation)),
         (1_u64..4).prop_map(|id| Command::ForgetWorker { worker: NodeId(id) }),
-        (worker, function.clone(), 0_u32..1_200)
-            .prop_map(|((id, life), f, n)| grow(id, life, f, n)),
+        (worker, function.clone(), 0_u32..1_200).prop_map(|((id, incarnation), f, n)| grow(
+            id,
+            incarnation,
+            f,
+            n
+        )),
         (1_u64..4, function, 0_u32..400, 1_u64..40).prop_map(|(id, f, n, base)| {
             Command::ChangeGrants {
                 term: 0,

@@ -18,7 +18,7 @@ use crate::state::command::{Command, SettleOutcome};
 use crate::state::reply::{Effect, Reply};
 
 /// The placement of a provider that selects workers by one label.
-fn place(provider: &str, zone: &str) -> WorkerPlacement {
+fn placement(provider: &str, zone: &str) -> WorkerPlacement {
     WorkerPlacement {
         provider: arn(provider),
         selector: Selector {
@@ -44,7 +44,7 @@ pub(in crate::state) fn create_on(text: &str, provider: &str) -> Command {
     let mut command = create(text);
     if let Command::CreateFunction { config, .. } = &mut command {
         config.other_fields = provider_fields(&arn(provider));
-        config.placement = Some(Box::new(place(provider, provider)));
+        config.placement = Some(Box::new(placement(provider, provider)));
     }
     command
 }
@@ -55,7 +55,7 @@ fn update_to(text: &str, provider: &str) -> Command {
         name: name(text),
         patch: Box::new(ConfigPatch {
             other_fields: provider_fields(&arn(provider)),
-            placement: Some(Box::new(place(provider, provider))),
+            placement: Some(Box::new(placement(provider, provider))),
             ..ConfigPatch::default()
         }),
         expected_revision: None,
@@ -115,10 +115,10 @@ fn rejection(state: &mut State, command: &Command) -> Error {
 fn zones(function: &Function) -> Vec<&str> {
     let versions = function.versions.values().map(|v| &v.snapshot);
     let all = std::iter::once(&function.latest).chain(&function.serving);
-    let places = all
+    let placements = all
         .chain(versions)
         .filter_map(|v| v.config.placement.as_ref());
-    places.map(|p| &*p.selector.labels["zone"]).collect()
+    placements.map(|p| &*p.selector.labels["zone"]).collect()
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn a_function_runs_where_its_provider_says_also_when_that_changes() {
     state.apply(6, &create("g"));
     let update = Command::PlaceFunctions {
         account: account(),
-        placement: place("a", "b"),
+        placement: placement("a", "b"),
     };
     let (_, effects) = state.apply(7, &update);
     assert_eq!(effects, [Effect::Function(account(), name("f"))]);

@@ -107,7 +107,7 @@ fn plain(value: &Value) -> Option<String> {
     }
 }
 
-fn expected(place: &SampleLocation, value: &Value, constraint: &str) -> Option<String> {
+fn expected(location: &SampleLocation, value: &Value, constraint: &str) -> Option<String> {
     let at = |value: &str, sensitive: bool| {
         let output = if sensitive {
             "Value".to_owned()
@@ -116,19 +116,19 @@ fn expected(place: &SampleLocation, value: &Value, constraint: &str) -> Option<S
         };
         format!(
             "{output} at '{}' failed to satisfy constraint: ",
-            place.path
+            location.path
         )
     };
     let value = plain(value);
-    match place.element_of {
+    match location.element_of {
         Some(list) => {
-            let sensitive = list.sensitive || place.shape.sensitive;
+            let sensitive = list.sensitive || location.shape.sensitive;
             let start = at(&format!("[{}]", value?), sensitive);
             Some(format!("{start}Member must satisfy constraint: ["))
         }
         None => Some(format!(
             "{}{constraint}",
-            at(&value?, place.shape.sensitive)
+            at(&value?, location.shape.sensitive)
         )),
     }
 }
@@ -155,29 +155,31 @@ fn check_input(input: &'static Shape) -> usize {
         input.name
     );
     let raw = input.raw_payload().map(|member| member.shape.name);
-    let in_members = |place: &SampleLocation| Some(place.shape.name) != raw;
-    let places = sample_locations(input).into_iter().filter(in_members);
-    places.map(|place| check_place(input, &good, &place)).sum()
+    let in_members = |location: &SampleLocation| Some(location.shape.name) != raw;
+    let locations = sample_locations(input).into_iter().filter(in_members);
+    locations
+        .map(|location| check_location(input, &good, &location))
+        .sum()
 }
 
-fn check_place(input: &'static Shape, good: &Value, place: &SampleLocation) -> usize {
-    let at = format!("{} {}", input.name, place.path);
+fn check_location(input: &'static Shape, good: &Value, location: &SampleLocation) -> usize {
+    let at = format!("{} {}", input.name, location.path);
     let mut count = 0;
     let mut describe = |value: Value| {
         let mut bad = good.clone();
-        *bad.pointer_mut(&place.pointer).unwrap() = value;
+        *bad.pointer_mut(&location.pointer).unwrap() = value;
         count += 1;
         validate::violations(input, bad.as_object().unwrap(), Some(1))
     };
-    for (value, constraint) in breaches(place.shape, good.pointer(&place.pointer).unwrap()) {
+    for (value, constraint) in breaches(location.shape, good.pointer(&location.pointer).unwrap()) {
         let violations = describe(value.clone());
         assert!(!violations.is_empty(), "{at}: {constraint}");
         for violation in &violations {
-            assert_eq!(violation.path, place.path, "{at}");
+            assert_eq!(violation.path, location.path, "{at}");
         }
         let is_reported = |text: &String| violations.iter().any(|v| v.text.starts_with(text));
         // The expected message omits the middle of a long value.
-        let text = expected(place, &value, &constraint);
+        let text = expected(location, &value, &constraint);
         if let Some(text) = text.filter(|text| text.len() < 4_096) {
             assert!(is_reported(&text), "{at}: {text} not in {violations:?}");
         }
@@ -186,10 +188,10 @@ fn check_place(input: &'static Shape, good: &Value, place: &SampleLocation) -> u
             "{at}: {constraint}"
         );
     }
-    if place.required {
+    if location.required {
         let text = format!(
             "Value null at '{}' failed to satisfy constraint: Member must not be null",
-            place.path
+            location.path
         );
         let violations = describe(Value::Null);
         assert_eq!(

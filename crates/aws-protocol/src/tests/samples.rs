@@ -139,7 +139,7 @@ pub(super) fn sample_locations(shape: &'static Shape) -> Vec<SampleLocation> {
 fn collect(shape: &'static Shape, pointer: &str, path: &str, found: &mut Vec<SampleLocation>) {
     for member in shape.members() {
         let name = crate::validate::lower_camel(member.name);
-        let place = SampleLocation {
+        let location = SampleLocation {
             pointer: format!("{pointer}/{}", member.name),
             path: if path.is_empty() {
                 name
@@ -150,19 +150,19 @@ fn collect(shape: &'static Shape, pointer: &str, path: &str, found: &mut Vec<Sam
             required: member.required,
             element_of: None,
         };
-        found.push(place.clone());
+        found.push(location.clone());
         match member.shape.kind {
             ShapeKind::Structure { .. } => {
-                collect(member.shape, &place.pointer, &place.path, found)
+                collect(member.shape, &location.pointer, &location.path, found)
             }
             ShapeKind::List {
                 member: element, ..
             } => {
-                let pointer = format!("{}/0", place.pointer);
+                let pointer = format!("{}/0", location.pointer);
                 if element.members().is_empty() {
                     found.push(SampleLocation {
                         pointer,
-                        path: place.path,
+                        path: location.path,
                         shape: element,
                         required: false,
                         element_of: Some(member.shape),
@@ -171,7 +171,7 @@ fn collect(shape: &'static Shape, pointer: &str, path: &str, found: &mut Vec<Sam
                     collect(
                         element,
                         &pointer,
-                        &format!("{}.1.member", place.path),
+                        &format!("{}.1.member", location.path),
                         found,
                     );
                 }

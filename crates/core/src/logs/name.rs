@@ -230,14 +230,14 @@ mod tests {
         assert_eq!(own.as_str(), "/aws/lambda/my-function");
         let other = GroupName::configured_or_default(&function, Some("all")).unwrap();
         let name = |version: &str, group| {
-            let facts = SandboxStreamInfo {
+            let info = SandboxStreamInfo {
                 // 2024-02-29T23:59:59.999Z
                 born: UnixMs(1_709_251_199_999),
                 function: &function,
                 version: &version.parse().unwrap(),
                 instance,
             };
-            facts.stream_in(group).unwrap().to_string()
+            info.stream_in(group).unwrap().to_string()
         };
         assert_eq!(
             name("$LATEST", &own),

@@ -61,7 +61,7 @@ pub struct QueueCounts {
 const HEADS_PAGE: usize = 16;
 
 impl<S: OrderedStore> MessageGroupState<S> {
-    /// Updates a message's entry in its FIFO group, and the group's place among the others. Groups
+    /// Updates a message's entry in its FIFO group, and the group's position among the others. Groups
     /// are served by the rank of their first message, which is the log index of its newest lease or
     /// else of its append. So a group that was just served goes behind the others.
     pub(super) fn update_fifo_group(

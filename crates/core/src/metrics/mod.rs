@@ -117,8 +117,8 @@ pub struct MetricRow {
 pub fn merge(rows: impl IntoIterator<Item = MetricRow>) -> Vec<MetricRow> {
     let mut merged: BTreeMap<(usize, u64, String), Stats> = BTreeMap::new();
     for row in rows {
-        let place = merged.entry((row.index, row.at_s, row.unit)).or_default();
-        place.merge(&row.stats);
+        let stats = merged.entry((row.index, row.at_s, row.unit)).or_default();
+        stats.merge(&row.stats);
     }
     let rows = merged.into_iter();
     rows.map(|((index, at_s, unit), stats)| MetricRow {

@@ -112,8 +112,8 @@ impl Stats {
 
     fn fill(&mut self, bin: i32, count: f64) {
         match self.bins.binary_search_by_key(&bin, |(bin, _)| *bin) {
-            Ok(place) => self.bins[place].1 += count,
-            Err(place) => self.bins.insert(place, (bin, count)),
+            Ok(position) => self.bins[position].1 += count,
+            Err(position) => self.bins.insert(position, (bin, count)),
         }
         if self.bins.len() > BINS_MAX {
             let (_, lowest) = self.bins.remove(0);

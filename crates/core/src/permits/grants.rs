@@ -488,7 +488,7 @@ impl GrantTable {
                 assert_eq!(
                     self.incarnation(*worker),
                     Some(granted.incarnation),
-                    "{key}: grant of another life of {worker}"
+                    "{key}: grant of another incarnation of {worker}"
                 );
                 assert!(
                     granted.sequence <= self.last_sequence,
@@ -534,7 +534,7 @@ mod tests {
 
     const WORKER: NodeId = NodeId(1);
     const OTHER: NodeId = NodeId(2);
-    const LIFE: Incarnation = Incarnation(1);
+    const INCARNATION: Incarnation = Incarnation(1);
 
     fn pool(name: &str) -> PoolKey {
         PoolKey {
@@ -553,7 +553,7 @@ mod tests {
             worker,
             pool: pool("f"),
             n,
-            incarnation: LIFE,
+            incarnation: INCARNATION,
         }
     }
 
@@ -570,8 +570,8 @@ mod tests {
     /// 10, and worker 2 holds 2 as of index 11.
     fn table() -> GrantTable {
         let mut table = GrantTable::default();
-        table.register_worker(WORKER, LIFE, at(1)).unwrap();
-        table.register_worker(OTHER, LIFE, at(2)).unwrap();
+        table.register_worker(WORKER, INCARNATION, at(1)).unwrap();
+        table.register_worker(OTHER, INCARNATION, at(2)).unwrap();
         table.set_limit(&pool("f"), 10, at(3));
         table.apply(&grow(WORKER, 6), at(10)).unwrap();
         table.apply(&grow(OTHER, 2), at(11)).unwrap();
@@ -589,9 +589,9 @@ mod tests {
             worker: WORKER,
             pool: pool("unknown"),
             n,
-            incarnation: LIFE,
+            incarnation: INCARNATION,
         };
-        let other_life = GrantChange::Grow {
+        let other_incarnation = GrantChange::Grow {
             worker: WORKER,
             pool: pool("f"),
             n: 7,
@@ -603,7 +603,7 @@ mod tests {
             (grow(WORKER, 9), Err(GrantError::OverLimit { free: 2 })),
             (grow(WORKER, 5), Err(GrantError::WouldLower)),
             (grow(NodeId(3), 1), Err(GrantError::UnknownWorker)),
-            (other_life, Err(GrantError::StaleIncarnation)),
+            (other_incarnation, Err(GrantError::StaleIncarnation)),
             (elsewhere(1), Err(GrantError::UnknownPool)),
             (shrink(4, 10), Ok(4)),
             (shrink(0, 10), Ok(0)),
@@ -640,21 +640,21 @@ mod tests {
     }
 
     #[test]
-    fn new_life_frees_what_the_old_one_held_and_old_lives_stay_out() {
+    fn new_incarnation_frees_what_the_old_one_held_and_old_ones_stay_out() {
         let mut table = table();
-        table.register_worker(WORKER, LIFE, at(20)).unwrap();
+        table.register_worker(WORKER, INCARNATION, at(20)).unwrap();
         assert_eq!(
             table.free(&pool("f")),
             2,
-            "the same life again changes nothing"
+            "the same incarnation again changes nothing"
         );
         table
             .register_worker(WORKER, Incarnation(2), at(21))
             .unwrap();
         assert_eq!(table.free(&pool("f")), 8);
-        let stale = table.register_worker(WORKER, LIFE, at(22));
+        let stale = table.register_worker(WORKER, INCARNATION, at(22));
         assert_eq!(stale, Err(GrantError::StaleIncarnation));
-        assert!(table.is_superseded(WORKER, LIFE));
+        assert!(table.is_superseded(WORKER, INCARNATION));
         assert!(
             !table.is_superseded(WORKER, Incarnation(3)),
             "not heard of yet"
@@ -662,17 +662,17 @@ mod tests {
     }
 
     #[test]
-    fn forgotten_worker_comes_back_only_in_a_new_life() {
+    fn forgotten_worker_comes_back_only_in_a_new_incarnation() {
         let mut table = table();
         table.forget_worker(WORKER, at(20)).unwrap();
         assert_eq!(table.free(&pool("f")), 8);
         assert_eq!(table.incarnation(WORKER), None);
-        assert!(table.is_superseded(WORKER, LIFE));
+        assert!(table.is_superseded(WORKER, INCARNATION));
         assert_eq!(
             table.apply(&grow(WORKER, 1), at(21)),
             Err(GrantError::UnknownWorker)
         );
-        let again = table.register_worker(WORKER, LIFE, at(22));
+        let again = table.register_worker(WORKER, INCARNATION, at(22));
         assert_eq!(again, Err(GrantError::StaleIncarnation));
         assert!(
             table
@@ -744,13 +744,13 @@ mod tests {
     }
 
     fn op() -> impl Strategy<Value = Op> {
-        let (worker, name, n, life) = (1_u64..4, 0_u8..3, 0_u32..12, 1_u64..4);
+        let (worker, name, n, incarnation) = (1_u64..4, 0_u8..3, 0_u32..12, 1_u64..4);
         prop_oneof![
-            1 => (worker.clone(), life.clone()).prop_map(|(w, i)| Op::Register(w, i)),
+            1 => (worker.clone(), incarnation.clone()).prop_map(|(w, i)| Op::Register(w, i)),
             1 => worker.clone().prop_map(Op::Forget),
             2 => (name.clone(), n.clone()).prop_map(|(p, n)| Op::Limit(p, n)),
             1 => name.clone().prop_map(Op::Remove),
-            8 => (worker.clone(), name.clone(), n.clone(), life).prop_map(|(w, p, n, i)| Op::Grow(w, p, n, i)),
+            8 => (worker.clone(), name.clone(), n.clone(), incarnation).prop_map(|(w, p, n, i)| Op::Grow(w, p, n, i)),
             // The last number says by how many log entries the shrink's base is out of date.
             4 => (worker, name, n, 0_u64..6).prop_map(|(w, p, n, back)| Op::Lower(w, p, n, back)),
         ]

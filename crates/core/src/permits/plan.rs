@@ -251,7 +251,7 @@ mod tests {
     use super::*;
     use crate::ids::GrantSequence;
 
-    const LIFE: Incarnation = Incarnation(1);
+    const INCARNATION: Incarnation = Incarnation(1);
 
     fn pool() -> PoolKey {
         PoolKey {
@@ -265,7 +265,7 @@ mod tests {
         let mut table = GrantTable::default();
         table.set_limit(&pool(), limit, GrantSequence(1));
         for id in 1..=9 {
-            let registered = table.register_worker(NodeId(id), LIFE, GrantSequence(1));
+            let registered = table.register_worker(NodeId(id), INCARNATION, GrantSequence(1));
             registered.unwrap();
         }
         for (id, n) in shares {
@@ -280,14 +280,14 @@ mod tests {
             worker: NodeId(id),
             pool: pool(),
             n,
-            incarnation: LIFE,
+            incarnation: INCARNATION,
         }
     }
 
     fn candidate(id: u64, load: u32, idle_permits: u32) -> Candidate {
         Candidate {
             worker: NodeId(id),
-            incarnation: LIFE,
+            incarnation: INCARNATION,
             load,
             idle_permits,
             has_capacity: true,
@@ -431,7 +431,7 @@ mod tests {
         ] {
             let mut table = table(1_000, &[]);
             for id in 10..=workers {
-                let registered = table.register_worker(NodeId(id), LIFE, GrantSequence(1));
+                let registered = table.register_worker(NodeId(id), INCARNATION, GrantSequence(1));
                 registered.unwrap();
             }
             let candidates: Vec<Candidate> = (1..=workers).map(|id| candidate(id, 0, 0)).collect();
@@ -592,7 +592,7 @@ mod tests {
             worker: NodeId(1),
             pool: pool.clone(),
             n: 10,
-            incarnation: LIFE,
+            incarnation: INCARNATION,
         };
         table.apply(&all, GrantSequence(3)).unwrap();
         let need = CapacityNeed {

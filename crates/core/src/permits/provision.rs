@@ -378,10 +378,16 @@ mod tests {
         renew(&mut leader, &table, 2, MonotonicMs(3));
         assert_eq!(plan(&mut leader, &table, 4), 2);
         leader.on_commit_failed(&pool());
-        let (id, life) = (NodeId(2), Incarnation(2));
-        table.register_worker(id, life, GrantSequence(90)).unwrap();
-        leader.on_registered(id, life, MonotonicMs(500));
-        assert_eq!(plan(&mut leader, &table, 510), 0, "its new life is awaited");
+        let (id, incarnation) = (NodeId(2), Incarnation(2));
+        table
+            .register_worker(id, incarnation, GrantSequence(90))
+            .unwrap();
+        leader.on_registered(id, incarnation, MonotonicMs(500));
+        assert_eq!(
+            plan(&mut leader, &table, 510),
+            0,
+            "its new incarnation is awaited"
+        );
     }
 
     fn renew(leader: &mut LeaderPermits, table: &GrantTable, id: u64, now: MonotonicMs) {

@@ -452,7 +452,7 @@ mod tests {
     use super::*;
 
     const TTL_MS: u64 = 1_000;
-    const LIFE: Incarnation = Incarnation(5);
+    const INCARNATION: Incarnation = Incarnation(5);
 
     fn pool(name: &str) -> PoolKey {
         PoolKey {
@@ -471,7 +471,7 @@ mod tests {
             pool: pool(name),
             n,
             sequence: GrantSequence(sequence),
-            incarnation: LIFE,
+            incarnation: INCARNATION,
             session,
         }
     }
@@ -481,7 +481,7 @@ mod tests {
             pool: pool(name),
             n,
             base: GrantSequence(base),
-            incarnation: LIFE,
+            incarnation: INCARNATION,
             session,
         }
     }
@@ -496,7 +496,7 @@ mod tests {
     /// Returns a worker that registered and renewed at time 0. It holds 2 permits each of the pool
     /// `f` and of the unreserved pool, as of index 10.
     fn worker() -> WorkerPermits {
-        let mut worker = WorkerPermits::new(NodeId(1), LIFE, TTL_MS, ms(0));
+        let mut worker = WorkerPermits::new(NodeId(1), INCARNATION, TTL_MS, ms(0));
         worker.on_reply(&renewed(1, 0), ms(1));
         assert!(worker.on_grant(&grant("f", 2, 10, 1), ms(1)));
         assert!(worker.on_grant(&grant("", 2, 10, 1), ms(1)));
@@ -529,7 +529,7 @@ mod tests {
 
     #[test]
     fn invocations_of_an_exact_pool_begin_before_the_session_ends() {
-        let mut session = WorkerSession::new(NodeId(1), LIFE, TTL_MS, ms(0));
+        let mut session = WorkerSession::new(NodeId(1), INCARNATION, TTL_MS, ms(0));
         session.on_reply(&renewed(1, 5), ms(6));
         let view = session.view(ms(6));
         for (name, before) in [("f", Some(ms(5 + TTL_MS))), ("", None)] {
@@ -539,8 +539,8 @@ mod tests {
     }
 
     #[test]
-    fn grant_is_taken_only_if_newer_of_this_life_and_of_this_session() {
-        let other_life = Grant {
+    fn grant_is_taken_only_if_newer_of_this_incarnation_and_of_this_session() {
+        let other_incarnation = Grant {
             incarnation: Incarnation(4),
             ..grant("f", 9, 11, 1)
         };
@@ -550,7 +550,7 @@ mod tests {
             (grant("f", 9, 10, 1), false),
             (grant("f", 9, 9, 1), false),
             (grant("f", 9, 11, 2), false),
-            (other_life, false),
+            (other_incarnation, false),
         ] {
             let mut worker = worker();
             assert_eq!(worker.on_grant(&message, ms(2)), taken, "{message:?}");
@@ -626,7 +626,7 @@ mod tests {
     /// A reply can be delayed until the worker has started a new incarnation on another machine,
     /// whose clock may be days behind. The reply's timestamp must not extend the new lease by days.
     #[test]
-    fn a_response_to_an_earlier_life_does_not_make_a_lease_for_days() {
+    fn a_response_to_an_earlier_incarnation_does_not_make_a_lease_for_days() {
         let mut worker = worker();
         worker.on_reply(&renewed(1, 100 * TTL_MS), ms(500));
         assert_eq!(
@@ -637,7 +637,7 @@ mod tests {
 
     #[test]
     fn session_that_was_never_answered_ends_too_and_its_grants_with_it() {
-        let mut worker = WorkerPermits::new(NodeId(1), LIFE, TTL_MS, ms(0));
+        let mut worker = WorkerPermits::new(NodeId(1), INCARNATION, TTL_MS, ms(0));
         assert!(worker.on_grant(&grant("f", 2, 10, 1), ms(1)));
         assert_eq!(
             worker.try_acquire(&pool("f"), ms(2)),
@@ -733,7 +733,7 @@ mod tests {
 
     #[test]
     fn a_share_of_an_ended_session_counts_until_its_next_grant() {
-        let mut session = WorkerSession::new(NodeId(1), LIFE, TTL_MS, ms(0));
+        let mut session = WorkerSession::new(NodeId(1), INCARNATION, TTL_MS, ms(0));
         let mut gate = PoolGate::new(&pool("f"), GrantSequence(0));
         assert!(gate.on_grant(&grant("f", 4, 10, 1), session.view(ms(0)), ms(0)));
         let cut_off = session.view(ms(60_000));
@@ -748,7 +748,7 @@ mod tests {
 
     #[test]
     fn an_ending_worker_returns_unused_permits_and_admits_nothing() {
-        let view = WorkerSession::new(NodeId(1), LIFE, TTL_MS, ms(0)).view(ms(0));
+        let view = WorkerSession::new(NodeId(1), INCARNATION, TTL_MS, ms(0)).view(ms(0));
         let mut gate = PoolGate::new(&pool(""), GrantSequence(0));
         assert!(gate.on_grant(&grant("", 2, 10, 1), view, ms(0)));
         let AcquireResult::Permit(permit) = gate.try_acquire(view, ms(1)) else {

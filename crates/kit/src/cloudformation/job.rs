@@ -318,12 +318,12 @@ impl ResourceJob<'_> {
     /// # Errors
     /// The object cannot be read.
     pub async fn body(&self) -> Result<Option<String>, CallError> {
-        let Some(place) = self.property("BodyS3Location") else {
+        let Some(location) = self.property("BodyS3Location") else {
             return Ok(self.property("Body").map(text));
         };
-        let version = text(&place["Version"]);
+        let version = text(&location["Version"]);
         let version = Some(version.as_str()).filter(|id| !id.is_empty());
-        let path = s3_object_path(&text(&place["Bucket"]), &text(&place["Key"]), version);
+        let path = s3_object_path(&text(&location["Bucket"]), &text(&location["Key"]), version);
         get_s3(self.cx, &path).await.map(Some)
     }
 

@@ -6,7 +6,7 @@
 //!
 //! - **Desired state.** AWS's [`Schema`] validates the properties, gives removed ones their
 //!   defaults, and determines when a resource is replaced. `cargo xtask models` writes a service's
-//!   `resource-schemas.json`. Its `resource-rules.json` is written by hand, and has the facts that
+//!   `resource-schemas.json`. Its `resource-rules.json` is written by hand, and has the details that
 //!   the schemas lack.
 //! - **Read.** A [`ReadOperations`] or a [`ReadPropertiesFn`] returns the properties as the service
 //!   has them, and [`compare`] finds the differences.

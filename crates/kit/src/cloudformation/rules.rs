@@ -1,6 +1,6 @@
 //! Computes the desired state of a resource, and whether a changed property updates or replaces it.
 //! Both follow from AWS's schema of the resource type, and from `resource-rules.json`, which has
-//! the facts that the schemas lack, such as most default values.
+//! the details that the schemas lack, such as most default values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use crate::CallError;
 /// The digest of each property, by name. The keys of nested create-only properties start with `/`.
 pub type Digests = BTreeMap<String, String>;
 
-/// The facts about a type that its schema lacks.
+/// The details of a type that its schema lacks.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ResourceRules {
@@ -121,8 +121,11 @@ impl ResourceType {
     /// Whether resources of the type get the tags of their stack.
     pub(super) fn has_stack_tags(&self) -> bool {
         let properties = &self.schema.properties;
-        let places = ["Replicas", "Tags", "UserPoolTags"];
-        places.iter().any(|name| properties.contains_key(*name)) && !self.is_replaced_by("Tags")
+        let tag_properties = ["Replicas", "Tags", "UserPoolTags"];
+        tag_properties
+            .iter()
+            .any(|name| properties.contains_key(*name))
+            && !self.is_replaced_by("Tags")
     }
 
     /// Returns the digests of properties. The tags of the stack belong to the property `Tags`.

@@ -20,12 +20,12 @@ impl Wildcard {
     pub(super) fn read(text: &str) -> Result<Self, String> {
         let mut parts = vec![String::new()];
         let mut characters = text.char_indices().peekable();
-        while let Some((place, character)) = characters.next() {
+        while let Some((position, character)) = characters.next() {
             // AWS's error messages count positions from the opening quotation mark, so add one.
-            let place = place + 1;
+            let position = position + 1;
             let part = match character {
                 '*' if characters.peek().is_some_and(|(_, next)| *next == '*') => {
-                    return Err(format!("Consecutive wildcard characters at pos {place}"));
+                    return Err(format!("Consecutive wildcard characters at pos {position}"));
                 }
                 '*' => {
                     parts.push(String::new());
@@ -33,7 +33,7 @@ impl Wildcard {
                 }
                 '\\' => match characters.next() {
                     Some((_, escaped @ ('*' | '\\'))) => escaped,
-                    _ => return Err(format!("Invalid escape character at pos {place}")),
+                    _ => return Err(format!("Invalid escape character at pos {position}")),
                 },
                 other => other,
             };

@@ -98,10 +98,10 @@ fn days_of_month(field: &str) -> Option<DaySelector> {
 
 fn days_of_week(field: &str) -> Option<DaySelector> {
     let day = |text| parse_number(text, 1..=7, &WEEKDAYS);
-    if let Some((text, place)) = field.split_once('#') {
+    if let Some((text, position)) = field.split_once('#') {
         return Some(DaySelector::Nth(
             day(text)?,
-            parse_number(place, 1..=5, &[])?,
+            parse_number(position, 1..=5, &[])?,
         ));
     }
     match field.strip_suffix('L') {
@@ -117,7 +117,7 @@ fn days_of_week(field: &str) -> Option<DaySelector> {
 fn parse_number(text: &str, range: RangeInclusive<u16>, names: &[&str]) -> Option<u8> {
     let mut all = names.iter();
     let named = all.position(|name| name.eq_ignore_ascii_case(text));
-    let named = named.and_then(|place| u16::try_from(place + 1).ok());
+    let named = named.and_then(|position| u16::try_from(position + 1).ok());
     let number = named.or_else(|| text.parse().ok());
     small(number.filter(|number| range.contains(number))?)
 }
@@ -167,7 +167,7 @@ impl DaySelector {
             Self::Workday(day) => *day <= last && Some(date) == workday(date, *day),
             Self::LastWorkday => Some(date) == workday(date, last),
             Self::OfWeek(days) => days.contains(&weekday),
-            Self::Nth(day, place) => *day == weekday && (date.day() - 1) / 7 + 1 == *place,
+            Self::Nth(day, position) => *day == weekday && (date.day() - 1) / 7 + 1 == *position,
             Self::LastOfWeek(day) => *day == weekday && date.day() + 7 > last,
         }
     }

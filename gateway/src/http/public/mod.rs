@@ -100,10 +100,12 @@ struct PublicPermissions(ConditionContext);
 
 impl PermissionEvaluator for PublicPermissions {
     fn check(&self, question: &AccessQuery<'_>) -> Result<(), ApiError> {
-        self.is_let(question).then_some(()).ok_or_else(denied)
+        self.resource_policy_allows(question)
+            .then_some(())
+            .ok_or_else(denied)
     }
 
-    fn is_let(&self, question: &AccessQuery<'_>) -> bool {
+    fn resource_policy_allows(&self, question: &AccessQuery<'_>) -> bool {
         let request = Request {
             callers: &["anonymous"],
             action: question.action,

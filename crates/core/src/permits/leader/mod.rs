@@ -581,7 +581,7 @@ mod tests {
         settle_ms: 3_000,
     };
     const TIMEOUT_MS: u64 = 3_000;
-    const LIFE: Incarnation = Incarnation(1);
+    const INCARNATION: Incarnation = Incarnation(1);
 
     fn pool() -> PoolKey {
         PoolKey {
@@ -602,7 +602,7 @@ mod tests {
         table.set_limit(&pool(), 8, GrantSequence(1));
         for id in [1, 2] {
             table
-                .register_worker(NodeId(id), LIFE, GrantSequence(2))
+                .register_worker(NodeId(id), INCARNATION, GrantSequence(2))
                 .unwrap();
         }
         table.apply(&grow(4), GrantSequence(10)).unwrap();
@@ -615,14 +615,14 @@ mod tests {
             worker: NodeId(1),
             pool: pool(),
             n,
-            incarnation: LIFE,
+            incarnation: INCARNATION,
         }
     }
 
     fn renewal(worker: u64, session: u64, report: Option<PoolReport>) -> Renewal {
         Renewal {
             worker: NodeId(worker),
-            incarnation: LIFE,
+            incarnation: INCARNATION,
             session,
             sent_at: ms(session),
             pools: report.map(|r| (pool(), r)).into_iter().collect(),
@@ -678,7 +678,7 @@ mod tests {
             pool: pool(),
             n: 4,
             sequence: GrantSequence(sequence),
-            incarnation: LIFE,
+            incarnation: INCARNATION,
         };
         assert_eq!(leader.on_committed(&[outcome(10)], now), []);
         assert_eq!(leader.on_committed(&[outcome(12)], now).len(), 1);
@@ -687,8 +687,8 @@ mod tests {
     #[test]
     fn a_replaced_worker_is_notified_and_an_unknown_one_is_ignored() {
         let (mut table, mut leader) = setup();
-        let from = |life| Renewal {
-            incarnation: Incarnation(life),
+        let from = |incarnation| Renewal {
+            incarnation: Incarnation(incarnation),
             ..renewal(1, 1, None)
         };
         assert!(matches!(
@@ -753,7 +753,7 @@ mod tests {
             pool: pool(),
             n: 0,
             sequence: table.last_sequence(),
-            incarnation: LIFE,
+            incarnation: INCARNATION,
             session: 1,
         };
         let expected = PermitAction::SendGrant {
@@ -834,7 +834,7 @@ mod tests {
         leader.on_renewal(&table, renewal(2, 1, None), ms(1));
         let candidate = |id, has_capacity| Candidate {
             worker: NodeId(id),
-            incarnation: LIFE,
+            incarnation: INCARNATION,
             load: 0,
             idle_permits: 0,
             has_capacity,
@@ -852,12 +852,12 @@ mod tests {
         let plan = leader.plan_grow(&table, &need, &candidates, ms(2));
         assert_eq!(plan, GrowPlan::Move(vec![(NodeId(1), 2)]));
 
-        let mut worker = WorkerPermits::new(NodeId(1), LIFE, 10_000, ms(0));
+        let mut worker = WorkerPermits::new(NodeId(1), INCARNATION, 10_000, ms(0));
         let grant = |n, sequence| Grant {
             pool: pool(),
             n,
             sequence: GrantSequence(sequence),
-            incarnation: LIFE,
+            incarnation: INCARNATION,
             session: 1,
         };
         assert!(worker.on_grant(&grant(4, 10), ms(1)));
@@ -892,7 +892,7 @@ mod tests {
         assert_eq!(leader.plan_urgent_shrinks(&table, ms(2)), []);
         let candidate = |id, has_capacity| Candidate {
             worker: NodeId(id),
-            incarnation: LIFE,
+            incarnation: INCARNATION,
             load: 0,
             idle_permits: 0,
             has_capacity,
@@ -933,7 +933,7 @@ mod tests {
         let plan = |leader: &mut LeaderPermits, table: &GrantTable, usable, exhausted: &[u64]| {
             let candidates = [1, 2].map(|id| Candidate {
                 worker: NodeId(id),
-                incarnation: LIFE,
+                incarnation: INCARNATION,
                 load: 0,
                 idle_permits: 0,
                 has_capacity: id == usable,
@@ -1027,7 +1027,7 @@ mod tests {
                 worker: NodeId(1),
                 pool,
                 n: 4,
-                incarnation: LIFE,
+                incarnation: INCARNATION,
             };
             table.apply(&change, GrantSequence(12)).unwrap();
         }
@@ -1096,7 +1096,7 @@ mod tests {
         let (mut table, _) = setup();
         let outcome = table.apply(&grow(8), GrantSequence(11)).unwrap();
         let mut leader = LeaderPermits::elected(TIMING, &table, ms(0));
-        let mut worker = WorkerPermits::new(NodeId(1), LIFE, TIMING.worker_ttl_ms, ms(0));
+        let mut worker = WorkerPermits::new(NodeId(1), INCARNATION, TIMING.worker_ttl_ms, ms(0));
         let renewal = worker.renewal(ms(1));
         let reply = leader.on_renewal(&table, renewal, ms(1)).unwrap();
         worker.on_reply(&reply, ms(1));
@@ -1146,13 +1146,13 @@ mod tests {
         let (mut table, mut leader) = setup();
         for worker in [2, 3].map(NodeId) {
             table
-                .register_worker(worker, LIFE, GrantSequence(2))
+                .register_worker(worker, INCARNATION, GrantSequence(2))
                 .unwrap();
             let grow = GrantChange::Grow {
                 worker,
                 pool: pool(),
                 n: 1,
-                incarnation: LIFE,
+                incarnation: INCARNATION,
             };
             table.apply(&grow, GrantSequence(10)).unwrap();
         }

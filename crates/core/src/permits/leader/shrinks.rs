@@ -37,8 +37,8 @@ impl LeaderPermits {
     ) -> Option<PermitAction> {
         let n = *self.shrinking.get(key).filter(|n| **n < outcome.n)?;
         let liveness = self.workers.get(&key.0)?;
-        let is_same_life = liveness.incarnation == outcome.incarnation;
-        let session = liveness.session.filter(|_| is_same_life)?;
+        let is_same_incarnation = liveness.incarnation == outcome.incarnation;
+        let session = liveness.session.filter(|_| is_same_incarnation)?;
         Some(PermitAction::SendShrink {
             worker: key.0,
             shrink: ShrinkRequest {

@@ -23,12 +23,12 @@ pub fn describe(document: &[u8], quote: QuotePolicy) -> String {
 }
 
 fn describe_error(document: &[u8], source: &str, quote: QuotePolicy) -> String {
-    let format_position = |place: SourcePosition| {
-        let SourcePosition { line, column } = place;
+    let format_position = |position: SourcePosition| {
+        let SourcePosition { line, column } = position;
         format!("[Source: {source}; line: {line}, column: {column}]")
     };
-    let (what, place) = Scanner::new(document, quote, &format_position).first_error();
-    format!("{what}\n at {}", format_position(place))
+    let (what, position) = Scanner::new(document, quote, &format_position).first_error();
+    format!("{what}\n at {}", format_position(position))
 }
 
 fn source(document: &[u8], quote: QuotePolicy) -> String {
@@ -50,8 +50,8 @@ mod tests {
     /// Returns Jackson's error message without the quoted document, and the position of the error.
     fn message_and_position(document: &[u8]) -> (String, String) {
         let text = describe_error(document, "(byte[])", QuotePolicy::Document);
-        let (what, place) = text.rsplit_once("\n at [Source: (byte[]); ").unwrap();
-        (what.to_owned(), place.trim_end_matches(']').to_owned())
+        let (what, position) = text.rsplit_once("\n at [Source: (byte[]); ").unwrap();
+        (what.to_owned(), position.trim_end_matches(']').to_owned())
     }
 
     #[test]
@@ -89,8 +89,8 @@ mod tests {
                 "line: 1, column: 3",
             ),
         ];
-        for (document, what, place) in table {
-            assert_eq!(message_and_position(document), (what, place.to_owned()));
+        for (document, what, position) in table {
+            assert_eq!(message_and_position(document), (what, position.to_owned()));
         }
     }
 
@@ -186,7 +186,7 @@ mod tests {
         ];
         // Try every document that is a concatenation of four of these pieces.
         for number in 0..pieces.len().pow(4) {
-            let digits = (0..4).map(|place| number / pieces.len().pow(place) % pieces.len());
+            let digits = (0..4).map(|position| number / pieces.len().pow(position) % pieces.len());
             let document: Vec<u8> = digits.flat_map(|digit| pieces[digit].to_vec()).collect();
             if serde_json::from_slice::<serde::de::IgnoredAny>(&document).is_err() {
                 assert!(!describe(&document, QuotePolicy::Document).is_empty());
@@ -203,9 +203,9 @@ mod tests {
                 .contains(&format!("'{}...'", "a".repeat(256)))
         );
         let deep = [b'['; 10_000];
-        let (what, place) = message_and_position(&deep);
+        let (what, position) = message_and_position(&deep);
         assert!(what.starts_with("Document nesting depth (1001)"), "{what}");
-        assert_eq!(place, "line: 1, column: 1002");
+        assert_eq!(position, "line: 1, column: 1002");
         let secret = describe(br#"{"PASSWORD": hunter2}"#, QuotePolicy::Nothing);
         assert!(secret.starts_with("Unrecognized token: was"), "{secret}");
     }

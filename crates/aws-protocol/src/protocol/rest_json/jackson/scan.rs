@@ -69,8 +69,8 @@ impl<'a> Scanner<'a> {
     /// Returns the first error, and the position at which it was detected.
     pub(super) fn first_error(mut self) -> (String, SourcePosition) {
         if self.text.iter().all(u8::is_ascii_whitespace) {
-            let place = SourcePosition { line: 1, column: 0 };
-            return ("No content to map due to end-of-input".to_owned(), place);
+            let position = SourcePosition { line: 1, column: 0 };
+            return ("No content to map due to end-of-input".to_owned(), position);
         }
         let what = loop {
             match self.next() {
@@ -81,10 +81,10 @@ impl<'a> Scanner<'a> {
                 Err(what) => break what,
             }
         };
-        (what, self.place())
+        (what, self.position())
     }
 
-    fn place(&self) -> SourcePosition {
+    fn position(&self) -> SourcePosition {
         SourcePosition {
             line: self.line,
             column: self.read - self.line_start + 1,
@@ -184,7 +184,7 @@ impl<'a> Scanner<'a> {
                 (self.format_position)(open.at)
             )),
             None => {
-                let (at, other) = (self.place(), if byte == b'}' { ']' } else { '}' });
+                let (at, other) = (self.position(), if byte == b'}' { ']' } else { '}' });
                 let (byte, at) = (char::from(byte), (self.format_position)(at));
                 Err(format!(
                     "Unexpected close marker '{byte}': expected '{other}' (for root starting at {at})"
@@ -201,7 +201,7 @@ impl<'a> Scanner<'a> {
                 NESTING_MAX + 1
             )),
             b'{' | b'[' => {
-                let mut at = self.place();
+                let mut at = self.position();
                 at.column -= 1;
                 self.open.push(OpenContainer {
                     is_object: byte == b'{',
