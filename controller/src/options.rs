@@ -354,7 +354,7 @@ impl Options {
         if !self.peers.is_empty() && !self.peers.contains_key(&self.node_id) {
             return wrong(
                 "peers",
-                "must name this node too, or be empty for one that joins",
+                "must include this node, or be empty if this node joins an existing cluster",
             );
         }
         if !matches!(self.peers.len(), 0 | 1 | 3 | 5) {

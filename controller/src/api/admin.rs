@@ -230,7 +230,7 @@ impl AdminService {
                     // Return a final error, because a retry of the addition would bring the removed
                     // controller back.
                     return Err(Status::failed_precondition(format!(
-                        "controller {id} was removed meanwhile"
+                        "controller {id} was removed while it was being added"
                     )));
                 }
                 checks += 1;
@@ -248,8 +248,8 @@ impl AdminService {
             .await;
         let obstacle = obstacle.map_or_else(String::new, |obstacle| format!(": {obstacle}"));
         Err(Status::deadline_exceeded(format!(
-            "controller {id} is a learner and does not vote yet{obstacle}. The leader lets it vote when it \
-             has everything, also without this command"
+            "controller {id} is a learner and does not vote yet{obstacle}. The leader promotes it \
+             automatically when it has caught up"
         )))
     }
 

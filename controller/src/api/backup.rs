@@ -143,8 +143,11 @@ impl BackupService {
         // Suspend garbage collection before reading the state, so that no blob which the state
         // references can be deleted in between.
         let hold = self.running.begin(self.clock.clone());
-        let hold =
-            hold.ok_or_else(|| Status::resource_exhausted("another backup is being taken here"))?;
+        let hold = hold.ok_or_else(|| {
+            Status::resource_exhausted(
+                "this controller is already creating a backup; try again when it is complete",
+            )
+        })?;
         let groups = self.messages.groups.iter();
         let barriers = try_join_all(groups.map(|group| group.consensus.read_index()));
         let barriers = tokio::try_join!(self.consensus.read_index(), barriers);

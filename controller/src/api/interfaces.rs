@@ -81,7 +81,9 @@ async fn open(
         }
         catch_up(log).await?;
     }
-    Err(Status::aborted("other workers took the addresses first"))
+    Err(Status::aborted(
+        "other workers allocated the same IP addresses; try again",
+    ))
 }
 
 /// Commits a transaction. Success does not mean that its checks held: the caller must read the

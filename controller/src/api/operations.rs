@@ -402,7 +402,7 @@ fn execute_read(state: &State, request: &ControlRequest) -> Result<ControlReply>
         | ControlRequest::ListUnbackedReservations { .. }
         | ControlRequest::ClusterStatus => Err(Error::new(
             ErrorCode::Internal,
-            "an operation that is not a read was taken for one",
+            "a write operation was handled as a read",
         )),
     }
 }

@@ -95,7 +95,7 @@ impl RegistryService {
         }
         let words: Vec<String> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
         Err(Status::permission_denied(format!(
-            "worker {worker} has other labels than the operator gave it: restore them, or approve them with `hearth label {worker} {}`",
+            "worker {worker} has labels that differ from the approved ones: restore them, or approve them with `hearth label {worker} {}`",
             words.join(" ")
         )))
     }

@@ -25,7 +25,7 @@ impl SourceReaders {
         let mut gateways = self.0.lock();
         if !gateways.record_poll(term, NodeId(request.node_id), request.is_leaving, now) {
             return Err(Status::unavailable(
-                "the leader is new and does not know all gateways yet",
+                "the leader has just started, and not all gateways have connected yet; try again",
             ));
         }
         let all = gateways.all();

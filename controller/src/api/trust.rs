@@ -56,7 +56,7 @@ impl TrustService {
     pub(super) async fn authority(&self, bundle: CaBundle) -> Result<CertificateAuthority, Status> {
         if self.ca_key.as_os_str().is_empty() {
             return Err(Status::failed_precondition(
-                "this controller has no CA key (tls.ca_key) and signs nothing; try another one",
+                "this controller has no CA key (tls.ca_key), so it cannot sign certificates; try another controller",
             ));
         }
         let path = self.ca_key.clone();

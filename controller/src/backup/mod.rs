@@ -267,7 +267,7 @@ pub(crate) enum BackupError {
     #[error("the message log cannot be read")]
     Messages(#[source] io::Error),
     /// The size of a blob differs from the size in the functions that reference it.
-    #[error("blob {digest} has {found} bytes, functions say {expected}")]
+    #[error("blob {digest} has {found} bytes, but the metadata expects {expected}")]
     Size {
         digest: Digest,
         found: u64,

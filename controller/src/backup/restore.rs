@@ -58,7 +58,7 @@ pub enum RestoreError {
     Metadata(#[source] raft::RestoreError),
     /// None of the controller's keys decrypts the metadata.
     #[error(
-        "the backup is encrypted with another key than the configured or generated one. {KEY_ADVICE}"
+        "the backup is encrypted with another key, not with the configured or generated one. {KEY_ADVICE}"
     )]
     Key,
     /// The message log has another number of Raft groups than the controller's options.

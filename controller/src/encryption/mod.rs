@@ -32,7 +32,9 @@ pub enum KeyError {
     #[error("{} is encrypted with another key. {KEY_ADVICE}", .0.display())]
     WrongKey(PathBuf),
     /// This controller's master key does not decrypt the replicated key ring.
-    #[error("the cluster has another master key than this controller: set HEARTH_MASTER_KEY to it")]
+    #[error(
+        "this controller's master key differs from the cluster's: set HEARTH_MASTER_KEY to the cluster's key"
+    )]
     OtherMasterKey,
     /// The replicated key ring cannot be parsed.
     #[error(transparent)]

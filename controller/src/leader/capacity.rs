@@ -443,7 +443,9 @@ impl LeaderTerm {
         let results = match result {
             Ok(Reply::Grants(results)) => results,
             Ok(Reply::Superseded) => {
-                tracing::info!("a newer leader has started; the grants of this one are void");
+                tracing::info!(
+                    "a newer leader has started; this leader's grants are no longer valid"
+                );
                 Vec::new()
             }
             Ok(other) => {

@@ -220,7 +220,8 @@ impl Machine for MessageMachine {
         let stored = stored.map_err(|error| RestoreError(error.to_string()))?;
         if stored.format_version != FORMAT {
             let found = stored.format_version;
-            let text = format!("it has format {found}, this release knows {FORMAT}");
+            let text =
+                format!("it has format {found}, but this release supports only format {FORMAT}");
             return Err(RestoreError(text));
         }
         Ok(Box::new(move |machine: &mut Self| {

@@ -49,7 +49,7 @@ pub enum ProposeError {
     /// Some controller would not be able to read the command. Nothing happened.
     #[error(
         "this needs all controllers of a release with level {needed}, and they agree on level {agreed}: one is of an earlier \
-         release, or was not heard yet; finish the upgrade first"
+         release, or has not responded yet; finish the upgrade first"
     )]
     Level {
         /// The level of the command.

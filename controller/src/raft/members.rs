@@ -425,7 +425,7 @@ impl<M: Machine> ConsensusInner<M> {
         {
             tracing::warn!(
                 heir,
-                "the leadership was not taken over; an election will decide"
+                "no controller took over as leader; an election will choose one"
             );
         }
     }

@@ -100,7 +100,7 @@ impl Options {
             return Err("cluster id must have 1 to 256 bytes".to_owned());
         }
         if self.max_command_bytes > super::MAX_LARGE_COMMAND_BYTES {
-            return Err("max_command_bytes is more than a log takes".to_owned());
+            return Err("max_command_bytes exceeds the maximum size of a log entry".to_owned());
         }
         if self.snapshot_every == 0 {
             return Err("snapshot_every must be positive".to_owned());

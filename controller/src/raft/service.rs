@@ -336,7 +336,7 @@ async fn receive_body(
         let Some(Part::Chunk(chunk)) = message.part else {
             return Err(rejection(
                 ErrorCode::InvalidParameterValue,
-                "a snapshot has one header",
+                "the snapshot has more than one header",
             ));
         };
         if (body.len() + chunk.len()) as u64 > header.length {

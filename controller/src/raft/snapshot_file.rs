@@ -29,7 +29,7 @@ pub(super) enum FormatError {
     Truncated,
     #[error("its checksum does not match")]
     Checksum,
-    #[error("it has format {0}, this release knows {FORMAT_VERSION}")]
+    #[error("it has format {0}, but this release supports only format {FORMAT_VERSION}")]
     Version(u32),
     #[error("it has {0} bytes, more than {MAX_RECEIVED_BYTES}")]
     TooLarge(u64),

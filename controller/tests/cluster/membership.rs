@@ -144,5 +144,8 @@ async fn an_addition_ends_with_the_removal_of_its_controller() {
     let (added, ()) = tokio::join!(adding, removing);
     let rejected = added.unwrap_err();
     assert_eq!(rejected.code(), tonic::Code::FailedPrecondition);
-    assert_eq!(rejected.message(), "controller 2 was removed meanwhile");
+    assert_eq!(
+        rejected.message(),
+        "controller 2 was removed while it was being added"
+    );
 }

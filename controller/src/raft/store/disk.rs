@@ -58,7 +58,9 @@ pub enum OpenError {
         expected: String,
     },
     /// The directory was written by a newer release.
-    #[error("the data directory has format {found}, this release knows {FORMAT_VERSION}")]
+    #[error(
+        "the data directory has format {found}, but this release supports only format {FORMAT_VERSION}"
+    )]
     Format {
         /// The version of the directory.
         found: u32,

@@ -204,7 +204,7 @@ impl AccountNetworks {
         let vpc = self.all::<Vpc>().find(|vpc| vpc.name == request.vpc_name);
         let vpc_id = vpc.as_ref().map_or(request.vpc_id.as_str(), |vpc| vpc.id);
         require(vpc_id != DEFAULT_VPC, || {
-            "the default VPC takes no more subnets: choose another name".to_owned()
+            "subnets cannot be added to the default VPC: choose another name".to_owned()
         })?;
         let subnet = Subnet {
             vpc: vpc_id.to_owned(),
