@@ -18,6 +18,7 @@ use crate::api::forward::ControllerChannels;
 use crate::blobs::{BlobStore, Digest, LocalBlobs};
 use crate::machine::ReplicatedState;
 use crate::raft::Consensus;
+use crate::skipped::log_retry;
 
 /// Interval at which the referenced blobs are compared with the local copies.
 const EVERY: Duration = Duration::from_secs(1);
@@ -231,7 +232,7 @@ async fn fetch(local: &LocalBlobs, store: &dyn BlobStore, digest: Digest) -> Fet
         return FetchOutcome::Here;
     }
     if let Err(error) = store.get_stream(digest).await {
-        tracing::debug!(%digest, %error, "a blob is not copied yet");
+        log_retry(&error, "a blob is not copied yet");
         return FetchOutcome::Nowhere;
     }
     if matches!(local.exists(digest).await, Ok(true)) {

@@ -1,4 +1,4 @@
-//! Logging for items that are skipped, so that one bad item does not stop the work on the others.
+//! Rate-limited logging for work that is skipped or retried after an error.
 
 use std::fmt::Display;
 
@@ -13,4 +13,12 @@ pub(crate) fn ok_or_warn<T>(result: Result<T, impl Display>, effect: &'static st
     }
     // Harmless: the error is logged above.
     result.ok()
+}
+
+/// Logs why a loop has to try again, at a limited rate. It is not a warning, because elections and
+/// shutdowns cause such errors too.
+pub(crate) fn log_retry(error: &impl Display, effect: &'static str) {
+    if let Some(suppressed) = admit_log_line(effect) {
+        tracing::info!(%error, suppressed, "{effect}");
+    }
 }

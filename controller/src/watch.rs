@@ -84,7 +84,7 @@ fn membership(metadata: MemberStatus, messages: &[MemberStatus]) -> (bool, &'sta
         MemberStatus::Changing => (false, "the voters are being changed"),
         MemberStatus::Learner => (
             false,
-            "a learner: the leader lets it vote when it has the log and all code",
+            "a learner: the leader promotes it to a voter when it has the log and all code",
         ),
         MemberStatus::Removed => (false, "removed from the cluster"),
         MemberStatus::Unknown => (

@@ -127,6 +127,7 @@ impl AdminService {
                 Err(status) if status.code() == Code::Unavailable => last = status,
                 done => return done,
             }
+            // Harmless: this is only a pause before the next attempt.
             drop(tokio::time::timeout(TRY_PAUSE, leadership.changed()).await);
         }
         Err(last)

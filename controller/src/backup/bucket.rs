@@ -119,8 +119,9 @@ impl BackupBucket {
             Ok::<_, io::Error>(())
         };
         if let Err(error) = sent.await {
-            // A lifecycle rule of the bucket has to delete the parts if this fails too.
-            drop(upload.abort().await);
+            if let Err(error) = upload.abort().await {
+                tracing::warn!(%error, "the parts of a failed backup remain in the bucket: add a lifecycle rule that deletes them");
+            }
             return Err(error);
         }
         upload.finish().await.map(drop).map_err(store_error)

@@ -191,7 +191,7 @@ impl PartialFile {
 
 impl Drop for PartialFile {
     fn drop(&mut self) {
-        // Ignore the error: a finished file has been renamed, so this path no longer exists.
+        // Harmless: a finished file has been renamed, so this path no longer exists.
         drop(fs::remove_file(&self.path));
     }
 }

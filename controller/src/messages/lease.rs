@@ -18,12 +18,13 @@ use hearth_node::clock::SharedClock;
 use hearth_node::shutdown::Shutdown;
 use parking_lot::{Mutex as StdMutex, MutexGuard};
 use tokio::sync::{Mutex, oneshot, watch};
-use tracing::{debug, info};
+use tracing::info;
 
 use super::grace::LeaseGrace;
 use super::machine::MessageMachine;
 use super::retry_elsewhere_error;
 use crate::raft::Consensus;
+use crate::skipped::log_retry;
 
 /// Maximum messages per batch: 64 MiB of payloads, if all are of the largest size.
 const COUNT_MAX: usize = 64;
@@ -294,7 +295,10 @@ impl Leases {
         let messages = match self.commit(&chosen, &step, now).await {
             Ok(messages) => messages,
             // Ignore a send failure: it only means that the consumer has disconnected.
-            Err(error) => return drop(consumer.send(Err(error))),
+            Err(error) => {
+                return // Harmless: if the consumer has left, its messages are released below.
+drop(consumer.send(Err(error)));
+            }
         };
         let leases: Vec<LeaseId> = messages.iter().map(|(one, _)| one.lease_id()).collect();
         let (taken, mut so_far) = watch::channel(0);
@@ -324,7 +328,10 @@ impl Leases {
             .change(command_for_all(leases, &step, now))
             .await;
         if let Err(error) = returned {
-            debug!(%error, "messages without a consumer are delivered again after their leases");
+            log_retry(
+                &error,
+                "messages without a consumer are delivered again after their leases",
+            );
         }
     }
 

@@ -14,6 +14,7 @@ use super::log::MessageLog;
 use super::machine::MessageMachine;
 use crate::machine::ReplicatedState;
 use crate::raft::{Consensus, Members, Progress};
+use crate::skipped::log_retry;
 use crate::state::command::ClusterRole;
 
 /// Interval between two checks of a group's membership. If a step fails, the next
@@ -137,7 +138,7 @@ pub(crate) async fn run(
             match group.initialize_by_majority(&desired.voters).await {
                 Ok(true) => tracing::info!(number, "a group of the message log was formed"),
                 Ok(false) => {}
-                Err(error) => tracing::debug!(number, %error, "a group is not formed yet"),
+                Err(error) => log_retry(&error, "a group is not formed yet"),
             }
             continue;
         }
@@ -168,7 +169,7 @@ pub(crate) async fn run(
         {
             unsteady = 0;
             if let Err(error) = group.transfer_leader(better).await {
-                tracing::debug!(number, %error, "the leadership of a group was not handed over");
+                log_retry(&error, "the leadership of a group was not handed over");
             }
         }
     }

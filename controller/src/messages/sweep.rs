@@ -9,12 +9,12 @@ use hearth_core::ids::UnixMs;
 use hearth_core::messages::{Command, MessageChange, MessageStep, SettledRetention};
 use hearth_node::clock::{SharedClock, tick};
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
 
 use super::gauges::MessageGauges;
 use super::log::{MessageGroup, MessageLog};
 use super::machine::MessageMachine;
 use crate::raft::{Consensus, Progress};
+use crate::skipped::log_retry;
 
 const EVERY: Duration = Duration::from_secs(1);
 /// Maximum messages removed by one command. Applying it takes milliseconds.
@@ -57,7 +57,7 @@ pub(crate) async fn run(
         }
         let (totals, now) = (log.totals(), UnixMs(clock.unix_ms()));
         if let Err(error) = log.measure_disk() {
-            debug!(%error, "the free space of the disk is not known");
+            log_retry(&error, "the free space of the disk is not known");
         }
         gauges.show(&log, now);
         let keep = keep.for_usage(&totals, log.limits());
@@ -80,7 +80,7 @@ async fn snapshot(
     if brought.saturating_sub(progress.written) >= least {
         progress.written = brought;
         if let Err(error) = consensus.trigger_snapshot().await {
-            debug!(%error, "a group of the message log has no snapshot");
+            log_retry(&error, "a group of the message log has no snapshot");
         }
     }
     // Keep the log for a controller that receives the state, or it would need the state again.
@@ -97,7 +97,7 @@ async fn snapshot(
         return;
     }
     if let Err(error) = consensus.purge_log().await {
-        debug!(%error, "a log of messages was not purged");
+        log_retry(&error, "a log of messages was not purged");
     }
 }
 
@@ -129,7 +129,7 @@ async fn clean(group: &MessageGroup, keep: SettledRetention, now: UnixMs) {
             .change(Command::Change { changes, now })
             .await
         {
-            return debug!(%error, "a group of the message log could not be swept yet");
+            return log_retry(&error, "a group of the message log could not be swept yet");
         }
     }
 }

@@ -19,6 +19,7 @@ use super::machine::Machine;
 use super::peers::{Lane, disk_lost, request};
 use super::types::{Member, StoredMembership, TypeConfig};
 use super::watcher::disks;
+use crate::skipped::log_retry;
 
 /// Timeout of a membership change. A change is one or two entries of the log, and a majority has to
 /// write them.
@@ -359,7 +360,7 @@ impl<M: Machine> ConsensusInner<M> {
         // A failure is only logged, because the next poll of the members tries again.
         match self.change_members(change, true).await {
             Ok(()) => tracing::info!(?ids, "the disk ids of the controllers were recorded"),
-            Err(error) => tracing::debug!(?ids, %error, "the disk ids are not recorded yet"),
+            Err(error) => log_retry(&error, "the disk ids are not recorded yet"),
         }
     }
 

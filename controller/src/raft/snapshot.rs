@@ -187,7 +187,7 @@ impl SnapshotStore {
         let (prefix, crc) = snapshot_file::frame(meta, body);
         let written = self.files.write_synced(&temporary, &[&prefix, body, &crc]);
         written.inspect_err(|_| {
-            // Delete the partial file, so that it does not keep occupying space on a full disk.
+            // Harmless: deleting the partial file only frees space, and the write's error is returned.
             drop(self.files.remove(&temporary));
         })?;
         let path = temporary.with_extension(EXTENSION);
