@@ -198,7 +198,6 @@ pub(crate) async fn unless_stopped<T>(
     stop: impl Future,
     starting: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<Option<T>> {
-    // Harmless: the output of `stop` is a signal, not an error.
     tokio::select! {
         // Poll `stop` first, because it listens for signals only after its first poll, and
         // `starting` may block the thread for a long time.
@@ -474,7 +473,6 @@ async fn stop_requested(tied: bool) -> StopScope {
         error!("signals cannot be received; this node exits");
         return StopScope::Alone;
     };
-    // Harmless: `recv` returns no error.
     let end = tokio::select! {
         _ = terminate.recv() => StopScope::Alone,
         _ = interrupt.recv() => StopScope::WithAll,

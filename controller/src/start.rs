@@ -178,7 +178,7 @@ impl Controller {
         self.consensus.hand_over().await;
         let mut leadership = self.consensus.watch_leadership();
         let handed = leadership.wait_for(|l| !l.is_leader && l.leader.is_some());
-        // Ignore a timeout: if no voter takes over, the others hold an election.
+        // Harmless: if no voter takes over, the others hold an election.
         drop(tokio::time::timeout(TRANSFER_LIMIT, handed).await);
     }
 }

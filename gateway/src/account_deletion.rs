@@ -87,8 +87,9 @@ async fn delete_data(app: &App, cx: &Context) -> Result<(), CallError> {
             if service == Service::Kinesis {
                 input["EnforceConsumerDeletion"] = true.into();
             } else {
-                // This fails for a table without protection on some servers.
                 let update = json!({ member: name, "DeletionProtectionEnabled": false });
+                // Harmless: some servers reject this for a table without protection. If the table is
+                // still protected, its deletion fails.
                 drop(cx.call(client, "UpdateTable", update).await);
             }
             unless_missing(cx.call(client, operation, input).await)?;

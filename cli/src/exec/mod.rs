@@ -170,7 +170,7 @@ async fn wait(mut child: Child) -> anyhow::Result<ExitCode> {
     let _quit = signal(SignalKind::quit())?;
     let mut exit = std::pin::pin!(blocking::run(move || child.wait()));
     loop {
-        // Harmless: `recv` returns no error, and an exit code always fits in a byte.
+        // Harmless: an exit code always fits in a byte.
         let forwarded = tokio::select! {
             status = &mut exit => {
                 let status = status??;

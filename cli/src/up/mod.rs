@@ -384,7 +384,6 @@ async fn supervised(
 pub(crate) async fn interrupted() -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("listening for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("listening for Ctrl-C")?;
-    // Harmless: `recv` returns no error.
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}

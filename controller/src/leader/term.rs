@@ -208,7 +208,6 @@ impl LeaderTerm {
                     self.raise_level();
                     self.plan_reservations();
                 }
-                // Harmless: this is a branch of `select!`, and a tick has no error.
                 _ = silence.tick() => {
                     let next = Duration::from_millis(self.on_silence_tick());
                     if next < PERMIT_TICK {

@@ -440,7 +440,7 @@ async fn attempt(cx: &Context, consumer: &dyn Consumer, leased: QueueLease) -> T
     };
     reporter.outcome(&outcome);
     let step = outcome.into_step(cx.platform.unix_ms());
-    // A failure is reported, and the message is retried when its lease expires.
+    // Harmless: `settle` reports a failure, and the message is retried when its lease expires.
     drop(reporter.settle(std::slice::from_ref(&leased), &step).await);
     target.clone()
 }

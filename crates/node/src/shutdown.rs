@@ -131,7 +131,6 @@ impl Shutdown {
         // holds no resources.
         tokio::spawn(async move {
             for count in 0_u8.. {
-                // Harmless: `recv` returns no error.
                 tokio::select! {
                     _ = interrupt.recv() => {}
                     _ = terminate.recv() => {}

@@ -79,6 +79,7 @@ impl Call {
         };
         // The request is sent without its input, so that its rejection is recorded as over HTTP.
         if let Some(request) = AwsRequest::placeholder(&path) {
+            // Harmless: the response is the same rejection that is returned below.
             drop(self.clone().send(request).await);
         }
         Err(self.rejection(&error))

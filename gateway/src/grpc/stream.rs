@@ -92,7 +92,6 @@ impl EventStream {
             let frame = tokio::select! {
                 // A check that is due comes first, so that a busy stream cannot delay it.
                 biased;
-                // Harmless: a tick is not an error.
                 _ = self.ticks.tick() => None,
                 frame = self.body.frame() => Some(frame),
             };

@@ -237,6 +237,7 @@ async fn respond(
                 // The client has disconnected, which released its in-flight slot. Take a slot again
                 // while the handler keeps running.
                 let _slot = requests.hold(1);
+                // Harmless: no client waits for the response.
                 drop(call.await);
             }
         }

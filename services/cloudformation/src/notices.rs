@@ -37,5 +37,7 @@ pub(crate) async fn publish_event(cx: &Context, stack: &Stack, event: &Event) {
         ..BusEvent::default()
     };
     let service = cx.as_service_principal("cloudformation.amazonaws.com", &stack.id);
-    drop(service.put_event(event).await);
+    if let Err(error) = service.put_event(event).await {
+        tracing::info!(stack = %stack.id, %error, "a status event was not sent");
+    }
 }

@@ -111,8 +111,7 @@ pub(crate) fn attempt<'a>(cx: &'a Context, attempt: &'a DeliveryAttempt) -> Deli
             AlarmDelivery::Event(change) => match wait(cx, &change, attempt.age).await {
                 Some(outcome) => outcome,
                 None => {
-                    // Errors are ignored, because the next periodic evaluation covers the composite
-                    // alarms again.
+                    // Harmless: the next periodic evaluation covers the composite alarms again.
                     drop(composites::evaluate_dependents(cx, &change.name).await);
                     delivery_outcome(put_event(cx, &change).await, attempt.number)
                 }
@@ -212,7 +211,9 @@ async fn run_action(
             "error": error,
         });
         let text = format!("{verb} action {action}");
-        drop(history::add(cx, &change.name, text.as_str(), data).await);
+        if let Err(error) = history::add(cx, &change.name, text.as_str(), data).await {
+            tracing::info!(alarm = %change.name, %error, "an action is missing in the history");
+        }
     }
     outcome
 }

@@ -145,7 +145,6 @@ impl TailSession {
                 return None;
             }
             tokio::select! {
-                // Harmless: this ignores the time of the tick, not an error.
                 _ = self.ticks.tick() => return Some(self.update()),
                 Some((id, tail)) = self.opening.next() => self.opened(id, tail),
                 Some((id, part)) = self.tails.next() => match part {

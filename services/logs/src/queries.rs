@@ -206,9 +206,10 @@ pub(super) async fn record_completion(cx: &Context, id: &str, status: QueryState
         }
         Ok(())
     });
-    // A failed write is ignored. The query then appears to be running until it is deleted, but its
-    // results are not affected.
-    drop(noted.await);
+    // The query then appears to be running until it is deleted, but its results are not affected.
+    if let Err(error) = noted.await {
+        tracing::info!(%error, "the final status of a query was not stored");
+    }
 }
 
 /// Returns the groups that a query reads. An unknown query has none.

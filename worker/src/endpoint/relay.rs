@@ -76,7 +76,6 @@ pub(super) async fn relay(
     let (from_gateway, to_gateway) = tokio::io::split(gateway);
     let requests = copy_one_way(from_inside, to_gateway, progress);
     let responses = copy_one_way(from_gateway, to_inside, progress);
-    // Harmless: The branches have no errors.
     tokio::select! {
         _ = join(requests, responses) => {}
         () = progress.stopped() => {}

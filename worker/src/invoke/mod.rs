@@ -102,7 +102,6 @@ impl InvocationService {
         }
         unasked.push(self.token.cancelled().boxed());
         let (to, lease) = (Arc::clone(&outbox), Arc::clone(&lease));
-        // Harmless: The branches have no errors.
         tokio::select! {
             () = exchange::run(Arc::clone(&engine), caller, frames, to, lease, transport) => {}
             _ = unasked.next() => {}

@@ -193,12 +193,10 @@ impl LogStore {
     /// Flushes, stops the writer and closes the directory.
     pub(super) async fn close(&self) -> io::Result<()> {
         let result = self.submit(WriteOp::Stop).await;
-        let disk = {
-            let mut disk = self.shared.disk.lock();
-            disk.as_mut().map_or(None, |disk| disk.take())
-        };
+        let disk = self.shared.disk.lock().take();
         // Drop the database on a blocking thread, because sled waits for its background threads
         // when its last handle is dropped.
+        // Harmless: this fails only after a panic, which the panic hook has logged.
         drop(blocking::run(move || drop(disk)).await);
         result
     }

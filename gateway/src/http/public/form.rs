@@ -352,8 +352,10 @@ impl Upload<'_> {
         if !result
             .as_ref()
             .is_ok_and(|response| response.status().is_success())
+            && let Err(error) = self.forward(Method::DELETE, &query, Bytes::new()).await
+            && let Some(suppressed) = hearth_node::telemetry::admit_log_line("form upload")
         {
-            drop(self.forward(Method::DELETE, &query, Bytes::new()).await);
+            tracing::warn!(%error, suppressed, "the parts of a failed form upload remain");
         }
         result
     }

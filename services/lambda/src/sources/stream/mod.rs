@@ -193,6 +193,7 @@ impl Stream {
         if let Some((revision, _)) = known.get(SOURCE).filter(|_| is_new || was_shown) {
             // Clear the source's problem from the mapping's status, since listing the shards
             // succeeded. The readers of shards report their own problems.
+            // Harmless: the status is only displayed.
             drop(self.positions().store(SOURCE, Some(*revision), None).await);
         }
         let is_end = |(_, (_, progress)): &(&String, &StoredPosition)| {
