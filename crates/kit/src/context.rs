@@ -256,19 +256,7 @@ impl Context {
         TransactionBuilder::new(self.account().clone())
     }
 
-    /// Yields one empty transaction per attempt, for a handler that retries its read-modify-write
-    /// after conflicts:
-    ///
-    /// ```text
-    /// for mut plan in cx.attempts() {
-    ///     let found = cx.get::<Queue>(name).await?.ok_or_else(no_such_queue)?;
-    ///     plan.delete(&found);
-    ///     if cx.commit(plan).await? {
-    ///         return Ok(DeleteQueueResult::default());
-    ///     }
-    /// }
-    /// Err(too_many_writers())
-    /// ```
+    /// Yields one empty transaction per attempt. Most handlers use [`transact!`](crate::transact).
     pub fn attempts(&self) -> impl Iterator<Item = TransactionBuilder> + use<> {
         let account = self.account().clone();
         (0..ATTEMPTS).map(move |_| TransactionBuilder::new(account.clone()))
@@ -293,6 +281,37 @@ impl Context {
             },
         }
     }
+}
+
+/// Runs a read-modify-write, and repeats it after a conflict. Evaluates to a `Result` with the value
+/// of the attempt that was committed.
+///
+/// ```text
+/// let deleted = transact!(cx, |plan| {
+///     let found = cx.get::<Queue>(name).await?.ok_or_else(no_such_queue)?;
+///     plan.delete(&found);
+///     found
+/// })?;
+/// ```
+///
+/// The block runs in the caller's function, so `?` and `return` leave it without a write. It is not
+/// a closure, because the compiler cannot prove that the future of an async closure is `Send`.
+#[macro_export]
+macro_rules! transact {
+    ($cx:expr, |$plan:ident| $block:block) => {{
+        let mut attempts = $cx.attempts();
+        loop {
+            let Some(mut $plan) = attempts.next() else {
+                break Err($crate::too_many_writers());
+            };
+            let value = $block;
+            match $cx.commit($plan).await {
+                Ok(true) => break Ok(value),
+                Ok(false) => {}
+                Err(error) => break Err(error),
+            }
+        }
+    }};
 }
 
 /// Converts a stored time to an AWS JSON timestamp.

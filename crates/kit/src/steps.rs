@@ -1,6 +1,6 @@
 //! Common handler steps: update one document, list documents page by page.
 
-use crate::{Context, DocumentType, Error, StoredDocument, page, too_many_writers};
+use crate::{Context, DocumentType, Error, StoredDocument, page, transact};
 
 /// The maximum number of documents that are examined for one page of a list, so that no request
 /// reads the whole store. If the list's filter matches few of them, the page is short.
@@ -19,17 +19,15 @@ impl Context {
         name: &str,
         mut change: impl FnMut(&mut StoredDocument<T>) -> Result<R, Error>,
     ) -> Result<Option<R>, Error> {
-        for mut plan in self.attempts() {
+        let result = transact!(self, |plan| {
             let Some(mut found) = self.get::<T>(name).await? else {
                 return Ok(None);
             };
             let result = change(&mut found)?;
             plan.replace(&found)?;
-            if self.commit(plan).await? {
-                return Ok(Some(result));
-            }
-        }
-        Err(too_many_writers())
+            result
+        })?;
+        Ok(Some(result))
     }
 
     /// Returns one page of a list in name order, and the token of the next page. Only documents

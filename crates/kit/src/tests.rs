@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::{
     Context, DocumentType, Error, InMemoryPlatform, NewDocument, Service, StoredDocument, run,
-    too_many_writers,
+    transact,
 };
 
 pub(crate) static MODEL: LazyLock<Model> = LazyLock::new(|| {
@@ -73,8 +73,8 @@ impl DocumentType for Counter {
 
 async fn put(cx: &Context, input: PutRequest) -> Result<PutResult, Error> {
     let name = input.name;
-    for mut plan in cx.attempts() {
-        let count = match cx.get::<Counter>(&name).await? {
+    let count = transact!(cx, |plan| {
+        match cx.get::<Counter>(&name).await? {
             Some(mut found) => {
                 found.value.count += 1;
                 plan.replace(&found)?;
@@ -91,12 +91,9 @@ async fn put(cx: &Context, input: PutRequest) -> Result<PutResult, Error> {
                 })?;
                 1
             }
-        };
-        if cx.commit(plan).await? {
-            return Ok(PutResult { count });
         }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(PutResult { count })
 }
 
 async fn delete(cx: &Context, input: DeleteRequest) -> Result<(), Error> {

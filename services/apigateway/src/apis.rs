@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hearth_apigateway_shared::roles::RoleUses;
 use hearth_core::policy::Policy;
-use hearth_kit::{Context, Error, InputWithMembers, NewDocument, too_many_writers};
+use hearth_kit::{Context, Error, InputWithMembers, NewDocument, too_many_writers, transact};
 use serde_json::{Map, Value, json};
 
 use crate::account::TAGS;
@@ -369,15 +369,11 @@ pub(crate) async fn delete_rest_api(
         plan.remove::<Deployment>(&name);
         cx.commit(plan).await?;
     }
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let Some(found) = cx.get::<RestApi>(&id).await? else {
             return Ok(());
         };
         found.value.definition.remove(&mut plan);
         plan.delete(&found);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, NewDocument, TransactionBuilder, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, TransactionBuilder, transact};
 use serde_json::{Map, Value, json};
 
 use crate::definition::{LoadedApi, RestApiDefinition};
@@ -41,7 +41,7 @@ pub(crate) async fn create_deployment(
         definition: api.definition,
     };
     let name = format!("{api_id}/{id}");
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         stage(cx, &mut plan, &api_id, &id, &snapshot.definition, &input).await?;
         let rejection = too_many("Maximum number of deployments for this API has been reached.");
         plan.require_fewer_than::<Deployment>(&format!("{api_id}/"), DEPLOYMENTS_MAX, rejection);
@@ -56,11 +56,8 @@ pub(crate) async fn create_deployment(
             tags: &BTreeMap::new(),
             secret: None,
         })?;
-        if cx.commit(plan).await? {
-            return Ok(deployment);
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(deployment)
 }
 
 /// Checks that an API can be deployed.
@@ -215,7 +212,7 @@ pub(crate) async fn delete_deployment(
     let api = input.rest_api_id;
     let id = input.deployment_id;
     let name = format!("{api}/{id}");
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx
             .get::<Deployment>(&name)
             .await?
@@ -234,9 +231,5 @@ pub(crate) async fn delete_deployment(
         }
         found.value.snapshot.remove(&mut plan);
         plan.delete(&found);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }

@@ -4,9 +4,7 @@
 use std::collections::BTreeMap;
 
 use hearth_apigateway_shared::domains::{DOMAINS_MAX, DomainError, check_name, domain_arn};
-use hearth_kit::{
-    Context, DocumentType as _, Error, InputWithMembers, NewDocument, too_many_writers,
-};
+use hearth_kit::{Context, DocumentType as _, Error, InputWithMembers, NewDocument, transact};
 use serde_json::{Map, Value, json};
 
 use crate::account::TAGS;
@@ -64,7 +62,7 @@ pub(crate) async fn create_domain_name(
     }
     let domain = new_domain(cx, &name, members)?;
     let tags = TAGS.create(input.tags)?;
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         if cx.get::<Domain>(&name).await?.is_some() {
             return Err(bad_request("The domain name you provided already exists."));
         }
@@ -76,11 +74,8 @@ pub(crate) async fn create_domain_name(
             tags: &tags,
             secret: None,
         })?;
-        if cx.commit(plan).await? {
-            return Ok(domain.with_tags(&tags, false));
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(domain.with_tags(&tags, false))
 }
 
 /// Rejects a routing mode that disables base path mappings, because Hearth has no routing rules.
@@ -175,18 +170,14 @@ pub(crate) async fn delete_domain_name(
     input: DeleteDomainNameRequest,
 ) -> Result<(), Error> {
     let name = input.domain_name.to_ascii_lowercase();
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<Domain>(&name).await?.ok_or_else(no_domain)?;
         cx.each::<BasePath>(&format!("{name}/"), |path| {
             plan.remove::<BasePath>(&path.name)
         })
         .await?;
         plan.delete(&found);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 fn no_mapping() -> Error {
@@ -228,7 +219,7 @@ pub(crate) async fn create_base_path_mapping(
     }));
     check_mapping(cx, &mapping).await?;
     let name = format!("{domain}/{path}");
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<Domain>(&domain).await?.ok_or_else(no_domain)?;
         plan.unchanged(&found);
         if cx.get::<BasePath>(&name).await?.is_some() {
@@ -242,11 +233,8 @@ pub(crate) async fn create_base_path_mapping(
             tags: &BTreeMap::new(),
             secret: None,
         })?;
-        if cx.commit(plan).await? {
-            return Ok(mapping);
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(mapping)
 }
 
 pub(crate) async fn get_base_path_mapping(
@@ -281,7 +269,7 @@ pub(crate) async fn update_base_path_mapping(
     let patches = patches::read(input.patch_operations.as_ref())?;
     let domain = input.domain_name.to_ascii_lowercase();
     let name = format!("{domain}/{}", path(&input.base_path));
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<BasePath>(&name).await?.ok_or_else(no_mapping)?;
         let mut mapping = found.value.0.clone();
         patches::replace_only(&mut mapping, &patches, MAPPING_FIELDS)?;
@@ -303,11 +291,8 @@ pub(crate) async fn update_base_path_mapping(
             tags: &BTreeMap::new(),
             secret: None,
         })?;
-        if cx.commit(plan).await? {
-            return Ok(mapping);
-        }
-    }
-    Err(too_many_writers())
+        mapping
+    })
 }
 
 pub(crate) async fn delete_base_path_mapping(
@@ -316,12 +301,8 @@ pub(crate) async fn delete_base_path_mapping(
 ) -> Result<(), Error> {
     let domain = input.domain_name.to_ascii_lowercase();
     let name = format!("{domain}/{}", path(&input.base_path));
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<BasePath>(&name).await?.ok_or_else(no_mapping)?;
         plan.delete(&found);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, NewDocument, StoredDocument, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, transact};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -85,7 +85,7 @@ pub(crate) async fn create_api_key(
     check(&key)?;
     let tags = TAGS.create(input.tags)?;
     let digest = digest(&value);
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         if cx.get::<KeyValue>(&digest).await?.is_some() {
             return Err(conflict("API Key already exists"));
         }
@@ -103,13 +103,10 @@ pub(crate) async fn create_api_key(
             tags: &BTreeMap::new(),
             secret: None,
         })?;
-        if cx.commit(plan).await? {
-            let mut shown = key.with_tags(&tags, false);
-            shown.set("value", value);
-            return Ok(shown);
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    let mut shown = key.with_tags(&tags, false);
+    shown.set("value", value);
+    Ok(shown)
 }
 
 fn check(key: &Entity) -> Result<(), Error> {
@@ -168,7 +165,7 @@ pub(crate) async fn update_api_key(
 
 pub(crate) async fn delete_api_key(cx: &Context, input: DeleteApiKeyRequest) -> Result<(), Error> {
     let id = input.api_key;
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<ApiKey>(&id).await?.ok_or_else(no_key)?;
         plan.delete(&found);
         if let Some(value) = &found.secret {
@@ -176,11 +173,7 @@ pub(crate) async fn delete_api_key(cx: &Context, input: DeleteApiKeyRequest) -> 
         }
         cx.each::<PlanKey>(&format!("{id}/"), |key| plan.remove::<PlanKey>(&key.name))
             .await?;
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 /// Returns a key of a usage plan as AWS returns it.

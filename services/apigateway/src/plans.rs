@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, InputWithMembers, NewDocument, too_many_writers};
+use hearth_kit::{Context, Error, InputWithMembers, NewDocument, too_many_writers, transact};
 use serde_json::{Value, json};
 
 use crate::account::TAGS;
@@ -155,7 +155,7 @@ pub(crate) async fn update_usage_plan(
 ) -> Result<Entity, Error> {
     let patches = patches::read(input.patch_operations.as_ref())?;
     let id = input.usage_plan_id;
-    for mut plan in cx.attempts() {
+    let found = transact!(cx, |plan| {
         let mut found = cx.get::<UsagePlan>(&id).await?.ok_or_else(no_plan)?;
         for patch in &patches {
             apply(&mut found.value.0, patch)?;
@@ -163,11 +163,9 @@ pub(crate) async fn update_usage_plan(
         check(&found.value.0)?;
         require_stages(cx, &found.value.0).await?;
         plan.replace(&found)?;
-        if cx.commit(plan).await? {
-            return Ok(found.value.0.with_tags(&found.tags, true));
-        }
-    }
-    Err(too_many_writers())
+        found
+    })?;
+    Ok(found.value.0.with_tags(&found.tags, true))
 }
 
 /// Applies one patch to a plan.
@@ -301,7 +299,7 @@ pub(crate) async fn create_usage_plan_key(
         ));
     }
     let name = format!("{key_id}/{plan_id}");
-    for mut plan in cx.attempts() {
+    let key = transact!(cx, |plan| {
         let found = cx.get::<UsagePlan>(&plan_id).await?.ok_or_else(no_plan)?;
         let key = cx.get::<ApiKey>(&key_id).await?.ok_or_else(keys::no_key)?;
         if cx.get::<PlanKey>(&name).await?.is_some() {
@@ -315,11 +313,9 @@ pub(crate) async fn create_usage_plan_key(
             tags: &BTreeMap::new(),
             secret: None,
         })?;
-        if cx.commit(plan).await? {
-            return Ok(keys::to_plan_key_entity(&key));
-        }
-    }
-    Err(too_many_writers())
+        key
+    })?;
+    Ok(keys::to_plan_key_entity(&key))
 }
 
 fn no_plan_key() -> Error {
@@ -368,13 +364,9 @@ pub(crate) async fn delete_usage_plan_key(
 ) -> Result<(), Error> {
     let key = input.key_id;
     let name = format!("{key}/{}", input.usage_plan_id);
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<PlanKey>(&name).await?.ok_or_else(no_plan_key)?;
         plan.delete(&found);
         plan.remove::<KeyUsage>(&name);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use hearth_apigateway_shared::access_log;
 use hearth_aws_protocol::model::Output;
 use hearth_kit::{
-    Context, Error, InputWithMembers, NewDocument, TransactionBuilder, too_many_writers,
+    Context, Error, InputWithMembers, NewDocument, TransactionBuilder, too_many_writers, transact,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -59,19 +59,16 @@ pub(crate) async fn create_stage(
         api.id(),
         stage.text("stageName").unwrap_or_default()
     );
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         require_deployments(cx, &mut plan, api.id(), &stage).await?;
         authorize_change(cx, api.id(), &Entity::default(), &stage).await?;
         if cx.get::<Stage>(&name).await?.is_some() {
             return Err(conflict("Stage already exists"));
         }
         create(cx, &mut plan, api.id(), stage.clone(), &tags)?;
-        if cx.commit(plan).await? {
-            let found = cx.get::<Stage>(&name).await?.ok_or_else(no_stage)?;
-            return Ok(found.value.0.with_tags(&found.tags, false));
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    let found = cx.get::<Stage>(&name).await?.ok_or_else(no_stage)?;
+    Ok(found.value.0.with_tags(&found.tags, false))
 }
 
 /// Checks the caller's permissions for the stage settings that affect other services: the log group
@@ -224,7 +221,7 @@ pub(crate) async fn update_stage(cx: &Context, input: UpdateStageRequest) -> Res
     let patches = patches::read(input.patch_operations.as_ref())?;
     let api = input.rest_api_id.clone();
     let name = name(input.rest_api_id, input.stage_name);
-    for mut plan in cx.attempts() {
+    let found = transact!(cx, |plan| {
         let mut found = cx.get::<Stage>(&name).await?.ok_or_else(no_stage)?;
         let before = found.value.0.clone();
         stage_patches::apply(&mut found.value.0, &patches)?;
@@ -232,23 +229,17 @@ pub(crate) async fn update_stage(cx: &Context, input: UpdateStageRequest) -> Res
         authorize_change(cx, &api, &before, &found.value.0).await?;
         found.value.0.set("lastUpdatedDate", now(cx));
         plan.replace(&found)?;
-        if cx.commit(plan).await? {
-            return Ok(found.value.0.with_tags(&found.tags, false));
-        }
-    }
-    Err(too_many_writers())
+        found
+    })?;
+    Ok(found.value.0.with_tags(&found.tags, false))
 }
 
 pub(crate) async fn delete_stage(cx: &Context, input: DeleteStageRequest) -> Result<(), Error> {
     let name = name(input.rest_api_id, input.stage_name);
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<Stage>(&name).await?.ok_or_else(no_stage)?;
         plan.delete(&found);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 pub(crate) async fn flush_stage_cache(
@@ -268,12 +259,8 @@ pub(crate) async fn flush_stage_authorizers_cache(
 /// Rewrites the stage unchanged. This flushes cached responses and authorizer results, which are
 /// tied to one stage revision.
 async fn flush(cx: &Context, name: &str) -> Result<(), Error> {
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<Stage>(name).await?.ok_or_else(no_stage)?;
         plan.replace(&found)?;
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }

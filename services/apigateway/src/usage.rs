@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hearth_core::ids::AccountId;
 use hearth_kit::{
-    Context, DocumentType, Error, NewDocument, StoredDocument, WatchedDocument, too_many_writers,
+    Context, DocumentType, Error, NewDocument, StoredDocument, WatchedDocument, transact,
 };
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -201,7 +201,7 @@ pub(crate) async fn flush_counts(cx: &Context) {
 async fn add(cx: &Context, counted: &[(String, i64, i64)]) -> Result<(), Error> {
     let mut names: Vec<&str> = counted.iter().map(|(name, ..)| name.as_str()).collect();
     names.dedup();
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let mut known = cx.get_all::<KeyUsage>(&names).await?;
         for name in &names {
             let of_name = counted.iter().filter(|(counted, ..)| counted == name);
@@ -224,11 +224,7 @@ async fn add(cx: &Context, counted: &[(String, i64, i64)]) -> Result<(), Error> 
                 secret: None,
             })?;
         }
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 /// Parses a date such as `2026-12-31` into a day number.

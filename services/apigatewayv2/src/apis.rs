@@ -6,7 +6,7 @@ use hearth_apigateway_shared::roles::RoleUses;
 use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
 use hearth_kit::{
     Context, Error, HandlerFuture, NewDocument, StoredDocument, TagError, TagRequest, TagRules,
-    Tags,
+    Tags, transact,
 };
 use serde_json::{Value, json};
 
@@ -130,7 +130,7 @@ pub(crate) async fn store_new_api(
     let name = id(cx, ID);
     members.insert("ApiId".to_owned(), name.clone().into());
     let api = Api(members);
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let rejection = too_many("Maximum number of APIs in this account has been reached.");
         plan.require_fewer_than::<Api>("", APIS_MAX, rejection);
         plan.create(NewDocument {
@@ -145,17 +145,14 @@ pub(crate) async fn store_new_api(
             tags: &BTreeMap::new(),
             secret: None,
         })?;
-        if cx.commit(plan).await? {
-            return Ok(StoredDocument {
-                name,
-                revision: 0,
-                value: api,
-                tags,
-                secret: None,
-            });
-        }
-    }
-    Err(hearth_kit::too_many_writers())
+    })?;
+    Ok(StoredDocument {
+        name,
+        revision: 0,
+        value: api,
+        tags,
+        secret: None,
+    })
 }
 
 /// Checks the settings of an API.

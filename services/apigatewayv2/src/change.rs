@@ -4,9 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hearth_apigateway_shared::roles::RoleUses;
-use hearth_kit::{
-    Context, Error, NewDocument, StoredDocument, TransactionBuilder, too_many_writers,
-};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, TransactionBuilder, transact};
 use serde_json::{Value, json};
 
 use crate::documents::{Api, Definition, Deployment, MemberMap, Stage, text};
@@ -160,15 +158,12 @@ pub(crate) async fn change<R>(
     api: &str,
     mut change: impl FnMut(&mut ApiUpdate) -> Result<R, Error>,
 ) -> Result<R, Error> {
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let mut changing = ApiUpdate::read(cx, api).await?;
         let result = change(&mut changing)?;
         changing.write(cx, &mut plan)?;
-        if cx.commit(plan).await? {
-            return Ok(result);
-        }
-    }
-    Err(too_many_writers())
+        result
+    })
 }
 
 /// Returns a random ID of lowercase letters and digits, like AWS's IDs.

@@ -1,7 +1,7 @@
 //! The operations on deployments.
 
 use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
-use hearth_kit::{Context, Error, HandlerFuture, StoredDocument, too_many_writers};
+use hearth_kit::{Context, Error, HandlerFuture, StoredDocument, transact};
 use serde_json::Value;
 
 use crate::change::{ApiUpdate, deployed};
@@ -34,7 +34,7 @@ pub(crate) fn create<'a>(
         let members = members.named;
         let (api, stage) = (member(&members, "ApiId"), text(&members, "StageName"));
         let document = stage.map(|stage| format!("{api}/{stage}"));
-        for mut plan in cx.attempts() {
+        let id = transact!(cx, |plan| {
             let mut changing = ApiUpdate::read(cx, &api).await?;
             if changing
                 .definition
@@ -62,11 +62,9 @@ pub(crate) fn create<'a>(
                 plan.replace(found)?;
             }
             plan.unchanged(&changing.definition);
-            if cx.commit(plan).await? {
-                return build_response(operation, existing(cx, &api, &id).await?.value.members);
-            }
-        }
-        Err(too_many_writers())
+            id
+        })?;
+        build_response(operation, existing(cx, &api, &id).await?.value.members)
     })
 }
 
@@ -137,7 +135,7 @@ pub(crate) fn delete<'a>(
             member(&members.named, "ApiId"),
             member(&members.named, "DeploymentId"),
         );
-        for mut plan in cx.attempts() {
+        transact!(cx, |plan| {
             let changing = ApiUpdate::read(cx, &api).await?;
             let mut stages = changing.stages.iter();
             if stages.any(|stage| text(&stage.value.0, "DeploymentId") == Some(&id)) {
@@ -146,10 +144,7 @@ pub(crate) fn delete<'a>(
             }
             plan.delete(&existing(cx, &api, &id).await?);
             changing.touch(&mut plan)?;
-            if cx.commit(plan).await? {
-                return Ok(SerializedOutput::default());
-            }
-        }
-        Err(too_many_writers())
+        })?;
+        Ok(SerializedOutput::default())
     })
 }

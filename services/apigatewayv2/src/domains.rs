@@ -7,7 +7,7 @@ use hearth_apigateway_shared::domains::{
 };
 use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
 use hearth_kit::{
-    Context, DocumentType as _, Error, HandlerFuture, NewDocument, StoredDocument, too_many_writers,
+    Context, DocumentType as _, Error, HandlerFuture, NewDocument, StoredDocument, transact,
 };
 use serde_json::{Value, json};
 
@@ -113,7 +113,7 @@ pub(crate) fn create<'a>(
             tags,
             secret: None,
         };
-        for mut plan in cx.attempts() {
+        transact!(cx, |plan| {
             if cx.get::<Domain>(&found.name).await?.is_some() {
                 return Err(conflict("The domain name you provided already exists."));
             }
@@ -125,12 +125,9 @@ pub(crate) fn create<'a>(
                 tags: &found.tags,
                 secret: None,
             })?;
-            if cx.commit(plan).await? {
-                found.revision = 1;
-                return build_response(operation, shown(cx, &found));
-            }
-        }
-        Err(too_many_writers())
+        })?;
+        found.revision = 1;
+        build_response(operation, shown(cx, &found))
     })
 }
 
@@ -187,13 +184,10 @@ pub(crate) fn delete<'a>(
     members: InputMembers,
 ) -> HandlerFuture<'a> {
     Box::pin(async move {
-        for mut plan in cx.attempts() {
+        transact!(cx, |plan| {
             plan.delete(&found(cx, &members.named).await?);
-            if cx.commit(plan).await? {
-                return Ok(SerializedOutput::default());
-            }
-        }
-        Err(too_many_writers())
+        })?;
+        Ok(SerializedOutput::default())
     })
 }
 

@@ -2,7 +2,9 @@
 
 use hearth_apigateway_shared::access_log;
 use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
-use hearth_kit::{Context, Error, HandlerFuture, NewDocument, StoredDocument, too_many_writers};
+use hearth_kit::{
+    Context, Error, HandlerFuture, NewDocument, StoredDocument, too_many_writers, transact,
+};
 use serde_json::{Value, json};
 
 use crate::apis::TAGS;
@@ -91,7 +93,7 @@ pub(crate) async fn create_stage(
     }
     let name = member(&stage, "StageName");
     let document = format!("{api}/{name}");
-    for mut plan in cx.attempts() {
+    let mut new = transact!(cx, |plan| {
         let changing = ApiUpdate::read(cx, api).await?;
         check(&stage, changing.is_websocket())?;
         if changing.stages.iter().any(|other| other.name == document) {
@@ -118,12 +120,10 @@ pub(crate) async fn create_stage(
             tags: &tags,
             secret: None,
         })?;
-        if cx.commit(plan).await? {
-            new.0.insert("Tags".to_owned(), json!(tags));
-            return Ok(new.0);
-        }
-    }
-    Err(too_many_writers())
+        new
+    })?;
+    new.0.insert("Tags".to_owned(), json!(tags));
+    Ok(new.0)
 }
 
 pub(crate) fn create<'a>(
@@ -205,7 +205,7 @@ async fn change_stage(
     mut decide: impl FnMut(&mut MemberMap) -> Result<(), Error>,
 ) -> Result<MemberMap, Error> {
     let document = format!("{api}/{name}");
-    for mut plan in cx.attempts() {
+    let changing = transact!(cx, |plan| {
         let mut changing = ApiUpdate::read(cx, api).await?;
         let now = format_timestamp(cx.platform.unix_ms());
         let mut stages = changing.stages.iter_mut();
@@ -223,13 +223,11 @@ async fn change_stage(
             plan.replace(stage)?;
         }
         authorize_change(cx, &changing, &before, &after).await?;
-        if cx.commit(plan).await? {
-            let mut stages = changing.stages.iter();
-            let stage = stages.find(|stage| stage.name == document);
-            return Ok(stage.map(shown).unwrap_or_default());
-        }
-    }
-    Err(too_many_writers())
+        changing
+    })?;
+    let mut stages = changing.stages.iter();
+    let stage = stages.find(|stage| stage.name == document);
+    Ok(stage.map(shown).unwrap_or_default())
 }
 
 pub(crate) fn delete<'a>(

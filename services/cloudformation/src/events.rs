@@ -1,6 +1,6 @@
 //! The events of stacks, and stacks that were deleted.
 
-use hearth_kit::{Context, Error, StoredDocument, page, timestamp};
+use hearth_kit::{Context, Error, StoredDocument, page, timestamp, transact};
 
 use crate::documents::{ChangeSet, DeletedStack, Event, Resource, Stack};
 use crate::model::{DescribeStackEventsInput, DescribeStackEventsOutput, StackEvent};
@@ -72,7 +72,7 @@ pub(crate) async fn archive_deleted_stack(
     let retained = [&current.original, &current.processed];
     let is_request = found.value.request.is_some();
     StoredText::delete_unused(cx, &unique, if is_request { &[] } else { &retained }).await?;
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let Some(mut found) = cx.get::<Stack>(name).await? else {
             return Ok(());
         };
@@ -86,11 +86,7 @@ pub(crate) async fn archive_deleted_stack(
         }
         plan.write(new(&unique, &DeletedStack(found.value.clone())))?;
         plan.delete(&found);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(hearth_kit::too_many_writers())
+    })
 }
 
 /// Lists the events of a stack, the newest first.

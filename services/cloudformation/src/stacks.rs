@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, Identity, NewDocument, too_many_writers};
+use hearth_kit::{Context, Error, Identity, NewDocument, transact};
 
 use crate::definition::{DefinitionInput, prepare};
 use crate::documents::{
@@ -321,7 +321,7 @@ pub(crate) async fn begin(
         OperationPhase::Bring
     };
     let status = in_progress_status(&operation, phase);
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<Stack>(&stack.name).await?;
         let mut found =
             found.ok_or_else(|| invalid(format!("Stack [{}] does not exist", stack.name)))?;
@@ -353,11 +353,7 @@ pub(crate) async fn begin(
             operation.token.clone(),
         );
         plan.write(new(&events::document(stack.unique(), number), &event))?;
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 pub(crate) async fn delete_stack(cx: &Context, input: DeleteStackInput) -> Result<(), Error> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hearth_core::Arn;
-use hearth_kit::{Context, Error, InputWithMembers, NewDocument, StoredDocument, too_many_writers};
+use hearth_kit::{Context, Error, InputWithMembers, NewDocument, StoredDocument, transact};
 use serde_json::{Map, Value, json};
 
 use crate::changes::{self, NewAlarmState as NewState};
@@ -155,7 +155,7 @@ async fn put(
     members.remove("Tags");
     check_actions(&members)?;
     let new_tags = TAGS.create(provided)?;
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let now_ms = cx.platform.unix_ms();
         let found = cx.get::<Alarm>(name).await?;
         let verb = if found.is_some() {
@@ -213,11 +213,8 @@ async fn put(
                 secret: None,
             })?;
         }
-        if cx.commit(plan).await? {
-            return cx.set_timer(ticks::next_evaluation(cx)?).await;
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    cx.set_timer(ticks::next_evaluation(cx)?).await
 }
 
 pub(crate) async fn put_metric_alarm(

@@ -2,7 +2,7 @@
 //! change is stored, and are discarded if it is never stored. This order ensures that no
 //! notification is lost if a gateway exits in between.
 
-use hearth_kit::{Context, Error, too_many_writers};
+use hearth_kit::{Context, Error, transact};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -48,7 +48,7 @@ pub(crate) async fn change(
     name: &str,
     decide: impl Fn(&Alarm) -> Option<NewAlarmState>,
 ) -> Result<Option<()>, Error> {
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let Some(mut found) = cx.get::<Alarm>(name).await? else {
             return Ok(None);
         };
@@ -98,9 +98,6 @@ pub(crate) async fn change(
             notices::enqueue_notifications(cx, &change).await?;
         }
         plan.replace(&found)?;
-        if cx.commit(plan).await? {
-            return Ok(Some(()));
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(Some(()))
 }

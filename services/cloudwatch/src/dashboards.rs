@@ -1,7 +1,9 @@
 //! Dashboards, which are stored as they are. Hearth does not render them: other tools read them.
 
 use hearth_core::Arn;
-use hearth_kit::{Context, Error, NewDocument, TagRequest, TagRules, Tags, page, timestamp};
+use hearth_kit::{
+    Context, Error, NewDocument, TagRequest, TagRules, Tags, page, timestamp, transact,
+};
 use serde_json::Value;
 
 use crate::documents::{Alarm, Dashboard};
@@ -51,7 +53,7 @@ pub(crate) async fn put_dashboard(
         modified_ms: cx.platform.unix_ms(),
     };
     let new_tags = TAGS.create(input.tags)?;
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         if let Some(mut found) = cx.get::<Dashboard>(&name).await? {
             found.value.clone_from(&dashboard);
             plan.replace(&found)?;
@@ -66,13 +68,10 @@ pub(crate) async fn put_dashboard(
                 secret: None,
             })?;
         }
-        if cx.commit(plan).await? {
-            return Ok(PutDashboardOutput {
-                dashboard_validation_messages: Some(Vec::new()),
-            });
-        }
-    }
-    Err(hearth_kit::too_many_writers())
+    })?;
+    Ok(PutDashboardOutput {
+        dashboard_validation_messages: Some(Vec::new()),
+    })
 }
 
 pub(crate) async fn get_dashboard(
@@ -98,16 +97,12 @@ pub(crate) async fn delete_dashboards(
     if names.len() > hearth_core::store::TRANSACTION_MAX {
         return Err(invalid("A request has at most 100 names of dashboards."));
     }
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         for name in &names {
             let found = cx.get::<Dashboard>(name).await?;
             plan.delete(&found.ok_or_else(|| missing(name))?);
         }
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(hearth_kit::too_many_writers())
+    })
 }
 
 pub(crate) async fn list_dashboards(

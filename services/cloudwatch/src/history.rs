@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use hearth_aws_protocol::Timestamp;
 use hearth_core::store::TRANSACTION_MAX;
-use hearth_kit::{
-    Context, Error, NewDocument, TransactionBuilder, page, timestamp, too_many_writers,
-};
+use hearth_kit::{Context, Error, NewDocument, TransactionBuilder, page, timestamp, transact};
 use serde_json::Value;
 
 use crate::documents::{Alarm, HistoryRecord};
@@ -67,7 +65,7 @@ fn item_name(alarm: &str, slot: u64) -> String {
 /// Adds a history item about an action that an alarm ran. Does nothing if the alarm has been
 /// deleted in the meantime.
 pub(crate) async fn add(cx: &Context, name: &str, summary: &str, data: Value) -> Result<(), Error> {
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let Some(mut found) = cx.get::<Alarm>(name).await? else {
             return Ok(());
         };
@@ -82,11 +80,7 @@ pub(crate) async fn add(cx: &Context, name: &str, summary: &str, data: Value) ->
             data.clone(),
         )?;
         plan.replace(&found)?;
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 pub(crate) async fn describe_alarm_history(

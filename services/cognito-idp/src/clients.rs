@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hearth_kit::{
     Context, Error, HandlerFuture, InputMembers, NewDocument, StoredDocument, timestamp,
-    too_many_writers,
+    too_many_writers, transact,
 };
 use serde_json::{Value, json};
 
@@ -157,13 +157,9 @@ pub(crate) async fn delete_user_pool_client(
     input: DeleteUserPoolClientRequest,
 ) -> Result<(), Error> {
     let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         plan.delete(&home.client(&input.client_id).await?.0);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 pub(crate) async fn list_user_pool_clients(

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, transact};
 
 use crate::admin::{after, limit, matching};
 use crate::documents::{Group, User, UserSecrets};
@@ -58,7 +58,7 @@ pub(crate) async fn create_group(
         role_arn: input.role_arn,
         precedence: input.precedence,
     };
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         if cx.get::<Group>(&name).await?.is_some() {
             let text = "A group with the name already exists.";
             return Err(Error::new(codes::GROUP_EXISTS, text));
@@ -71,14 +71,11 @@ pub(crate) async fn create_group(
             tags: &BTreeMap::new(),
             secret: None,
         })?;
-        if cx.commit(plan).await? {
-            let group = cx.get::<Group>(&name).await?.ok_or_else(missing)?;
-            return Ok(CreateGroupResponse {
-                group: Some(shown(&group)),
-            });
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    let group = cx.get::<Group>(&name).await?.ok_or_else(missing)?;
+    Ok(CreateGroupResponse {
+        group: Some(shown(&group)),
+    })
 }
 
 pub(crate) async fn get_group(
@@ -117,13 +114,9 @@ pub(crate) async fn update_group(
 /// no other group gets that id.
 pub(crate) async fn delete_group(cx: &Context, input: DeleteGroupRequest) -> Result<(), Error> {
     let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         plan.delete(&find(&home, &input.group_name).await?);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 pub(crate) async fn list_groups(

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use hearth_aws_protocol::model::Operation;
 use hearth_kit::{
     Context, DocumentType as _, Error, InputMembers, NewDocument, StoredDocument, too_many_writers,
+    transact,
 };
 use serde_json::json;
 
@@ -130,13 +131,9 @@ pub(crate) async fn delete_resource_server(
 ) -> Result<(), Error> {
     let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let name = home.name(&input.identifier);
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         plan.delete(&cx.get::<ResourceServer>(&name).await?.ok_or_else(missing)?);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 pub(crate) async fn list_resource_servers(
@@ -277,7 +274,7 @@ pub(crate) async fn delete_user_pool_domain(
 ) -> Result<DeleteUserPoolDomainResponse, Error> {
     let domain = input.domain;
     let missing = || invalid("No such domain or user pool exists.");
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<Domain>(&domain).await?.ok_or_else(missing)?;
         if found.value.pool != input.user_pool_id {
             return Err(missing());
@@ -287,9 +284,6 @@ pub(crate) async fn delete_user_pool_domain(
             plan.replace(&pool)?;
         }
         plan.delete(&found);
-        if cx.commit(plan).await? {
-            return Ok(DeleteUserPoolDomainResponse::default());
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(DeleteUserPoolDomainResponse::default())
 }

@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hearth_kit::{
-    Error, NewDocument, StoredDocument, TransactionBuilder, timestamp, too_many_writers,
-};
+use hearth_kit::{Error, NewDocument, StoredDocument, TransactionBuilder, timestamp, transact};
 
 use crate::attributes;
 use crate::documents::{
@@ -179,7 +177,7 @@ impl PoolContext {
         check_size(user)?;
         let name = self.document(&user.username);
         let secret = secrets.text()?;
-        for mut plan in self.cx.attempts() {
+        transact!(self.cx, |plan| {
             if self.cx.get::<User>(&name).await?.is_some() {
                 return Err(taken("User already exists"));
             }
@@ -195,11 +193,7 @@ impl PoolContext {
                 tags: &BTreeMap::new(),
                 secret: Some(&secret),
             })?;
-            if self.cx.commit(plan).await? {
-                return Ok(());
-            }
-        }
-        Err(too_many_writers())
+        })
     }
 
     /// Updates a user, and updates the user's sign-in aliases to match the new attributes. `change`
@@ -210,7 +204,7 @@ impl PoolContext {
         claiming: AliasClaimMode,
         mut change: impl FnMut(&mut User, &mut UserSecrets) -> Result<R, Error> + Send,
     ) -> Result<R, Error> {
-        for mut plan in self.cx.attempts() {
+        transact!(self.cx, |plan| {
             let found = self.cx.get::<User>(name).await?;
             let mut found = found.ok_or_else(no_user)?;
             let before = self.aliases(&found.value);
@@ -228,16 +222,13 @@ impl PoolContext {
             self.claim(&mut plan, &before, &found.value, claiming)
                 .await?;
             plan.replace(&found)?;
-            if self.cx.commit(plan).await? {
-                return Ok(result);
-            }
-        }
-        Err(too_many_writers())
+            result
+        })
     }
 
     /// Deletes a user with its aliases.
     pub(crate) async fn remove(&self, name: &str) -> Result<(), Error> {
-        for mut plan in self.cx.attempts() {
+        transact!(self.cx, |plan| {
             let found = self.cx.get::<User>(name).await?;
             let found = found.ok_or_else(no_user)?;
             let own = self.aliases(&found.value);
@@ -249,11 +240,7 @@ impl PoolContext {
                 }
             }
             plan.delete(&found);
-            if self.cx.commit(plan).await? {
-                return Ok(());
-            }
-        }
-        Err(too_many_writers())
+        })
     }
 
     /// Builds a user that is not stored yet. In a pool with e-mail addresses or telephone numbers

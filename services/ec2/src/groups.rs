@@ -5,9 +5,7 @@
 //! group.
 
 use hearth_core::vpc::{Cidr, DEFAULT_VPC, Peer, Rule, SecurityGroup, Vpc};
-use hearth_kit::{
-    Context, Error, NewDocument, StoredDocument, TransactionBuilder, too_many_writers,
-};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, TransactionBuilder, transact};
 
 use crate::errors::{self, invalid};
 use crate::model::{
@@ -138,7 +136,7 @@ pub(crate) async fn create(
     check_text("security group description", &group.description)?;
     let tags = tags::specified(input.tag_specifications, "security-group")?;
     let (id, name, vpc) = (store::new_id(cx, "sg"), &group.name, &group.vpc);
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let groups = AccountGroups::read(cx).await?;
         groups.guard(vpc, &mut plan)?;
         let mut others = groups.all.iter().map(|other| &other.value);
@@ -158,16 +156,13 @@ pub(crate) async fn create(
             tags: &tags,
             secret: None,
         })?;
-        if cx.commit(plan).await? {
-            return Ok(CreateSecurityGroupResult {
-                security_group_arn: Some(arn(cx.scope(), &id)),
-                group_id: Some(id),
-                tags: tags::to_tag_list(&tags),
-                ..CreateSecurityGroupResult::default()
-            });
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(CreateSecurityGroupResult {
+        security_group_arn: Some(arn(cx.scope(), &id)),
+        group_id: Some(id),
+        tags: tags::to_tag_list(&tags),
+        ..CreateSecurityGroupResult::default()
+    })
 }
 
 pub(crate) async fn describe(
@@ -214,7 +209,7 @@ pub(crate) async fn delete(
     input: DeleteSecurityGroupRequest,
 ) -> Result<DeleteSecurityGroupResult, Error> {
     let named = (input.group_id.as_deref(), input.group_name.as_deref());
-    for mut plan in cx.attempts() {
+    let id = transact!(cx, |plan| {
         let groups = AccountGroups::read(cx).await?;
         let found = groups.find(named, DEFAULT_VPC)?;
         let id = &found.name;
@@ -234,12 +229,10 @@ pub(crate) async fn delete(
         groups.guard(&found.value.vpc, &mut plan)?;
         plan.unused_or(id, in_use);
         plan.delete(found);
-        if cx.commit(plan).await? {
-            return Ok(DeleteSecurityGroupResult {
-                return_: Some(true),
-                group_id: Some(id.clone()),
-            });
-        }
-    }
-    Err(too_many_writers())
+        id.clone()
+    })?;
+    Ok(DeleteSecurityGroupResult {
+        return_: Some(true),
+        group_id: Some(id),
+    })
 }

@@ -1,7 +1,7 @@
 //! The rules of security groups: authorize, revoke, modify and list.
 
 use hearth_core::vpc::{DEFAULT_VPC, Peer, Rule, SecurityGroup};
-use hearth_kit::{Context, Error, too_many_writers};
+use hearth_kit::{Context, Error, transact};
 
 use crate::groups::{AccountGroups, GroupRef, check_text};
 use crate::model::{
@@ -55,7 +55,7 @@ pub(crate) async fn change(
     named: GroupRef<'_>,
     change: impl Fn(&mut SecurityGroup, &AccountGroups) -> Result<Vec<Rule>, Error>,
 ) -> Result<Vec<SecurityGroupRule>, Error> {
-    for mut plan in cx.attempts() {
+    let (found, changed) = transact!(cx, |plan| {
         let groups = AccountGroups::read(cx).await?;
         let mut found = groups.find(named, DEFAULT_VPC)?.clone();
         let changed = change(&mut found.value, &groups)?;
@@ -69,14 +69,12 @@ pub(crate) async fn change(
             groups.guard(&found.value.vpc, &mut plan)?;
         }
         plan.replace(&found)?;
-        if cx.commit(plan).await? {
-            return Ok(changed
-                .iter()
-                .map(|rule| show(cx, &found.name, rule))
-                .collect());
-        }
-    }
-    Err(too_many_writers())
+        (found, changed)
+    })?;
+    Ok(changed
+        .iter()
+        .map(|rule| show(cx, &found.name, rule))
+        .collect())
 }
 
 /// Checks that a group does not have too many rules or duplicates.

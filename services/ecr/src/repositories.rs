@@ -3,7 +3,7 @@
 use hearth_core::store::DocumentType;
 use hearth_kit::{
     Context, Error, NewDocument, StoredDocument, TagError, TagRequest, TagRules, Tags, page,
-    timestamp,
+    timestamp, transact,
 };
 use serde::{Deserialize, Serialize};
 
@@ -157,17 +157,15 @@ pub(crate) async fn delete(
     input: DeleteRepositoryRequest,
 ) -> Result<DeleteRepositoryResponse, Error> {
     let name = input.repository_name;
-    for mut plan in cx.attempts() {
+    let found = transact!(cx, |plan| {
         let found = cx.get::<StoredRepository>(&name).await?;
         let found = found.ok_or_else(|| not_found(cx, &name))?;
         plan.delete(&found);
-        if cx.commit(plan).await? {
-            return Ok(DeleteRepositoryResponse {
-                repository: Some(show(cx, &found)),
-            });
-        }
-    }
-    Err(hearth_kit::too_many_writers())
+        found
+    })?;
+    Ok(DeleteRepositoryResponse {
+        repository: Some(show(cx, &found)),
+    })
 }
 
 /// Changes a repository.

@@ -3,7 +3,7 @@
 use hearth_core::policy::Policy;
 use hearth_kit::{
     Context, Error, NewDocument, StoredDocument, TagError, TagRequest, TagRules, Tags, timestamp,
-    too_many_writers,
+    transact,
 };
 use serde_json::{Value, json};
 
@@ -40,7 +40,7 @@ pub(crate) async fn change<R>(
     change: impl Fn(&mut StoredDocument<Bus>) -> Result<R, Error>,
 ) -> Result<R, Error> {
     let home = bus.owner_context(cx);
-    for mut plan in home.attempts() {
+    transact!(home, |plan| {
         let found = find(&home, bus).await?;
         let is_new = found.is_none();
         let mut found = found.unwrap_or_else(|| StoredDocument {
@@ -61,11 +61,8 @@ pub(crate) async fn change<R>(
         } else {
             plan.replace(&found)?
         }
-        if home.commit(plan).await? {
-            return Ok(result);
-        }
-    }
-    Err(too_many_writers())
+        result
+    })
 }
 
 pub(crate) async fn create_event_bus(
@@ -150,7 +147,7 @@ pub(crate) async fn delete_event_bus(
         return Err(validation("Cannot delete event bus default."));
     }
     let home = bus.owner_context(cx);
-    for mut plan in home.attempts() {
+    transact!(home, |plan| {
         let Some(found) = home.get::<Bus>(&bus.name).await? else {
             return Ok(());
         };
@@ -160,11 +157,7 @@ pub(crate) async fn delete_event_bus(
         );
         plan.require_none::<Rule>(&format!("{}/", bus.name), validation(text));
         plan.delete(&found);
-        if home.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 pub(crate) async fn describe_event_bus(

@@ -6,9 +6,7 @@ use std::time::Duration;
 use hearth_kit::deliveries::{Delivery, DeliveryOutcome};
 use hearth_kit::requests::{CreateSecret, DeleteSecret, GetSecretValue, PutSecretValue};
 use hearth_kit::timers::{Timer, TimerMessage, TimerSource};
-use hearth_kit::{
-    CallError, Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers,
-};
+use hearth_kit::{CallError, Context, Error, NewDocument, StoredDocument, timestamp, transact};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -328,7 +326,7 @@ pub(crate) async fn update(
 ) -> Result<UpdateConnectionResponse, Error> {
     let name = input.name.clone();
     let now = cx.platform.unix_ms();
-    for mut plan in cx.attempts() {
+    let found = transact!(cx, |plan| {
         let found = cx.get::<Connection>(&name).await?;
         let mut found = found.ok_or_else(|| missing("update", &name))?;
         let connection = &mut found.value;
@@ -354,18 +352,16 @@ pub(crate) async fn update(
             .or_else(|| connection.description.take());
         connection.modified_ms = now;
         plan.replace(&found)?;
-        if cx.commit(plan).await? {
-            cx.set_timers(&name, &found.value).await?;
-            return Ok(UpdateConnectionResponse {
-                connection_arn: Some(arn(cx, &found)),
-                connection_state: Some(found.value.state),
-                creation_time: Some(timestamp(found.value.created_ms)),
-                last_modified_time: Some(timestamp(now)),
-                last_authorized_time: found.value.authorized_ms.map(timestamp),
-            });
-        }
-    }
-    Err(too_many_writers())
+        found
+    })?;
+    cx.set_timers(&name, &found.value).await?;
+    Ok(UpdateConnectionResponse {
+        connection_arn: Some(arn(cx, &found)),
+        connection_state: Some(found.value.state),
+        creation_time: Some(timestamp(found.value.created_ms)),
+        last_modified_time: Some(timestamp(now)),
+        last_authorized_time: found.value.authorized_ms.map(timestamp),
+    })
 }
 
 pub(crate) async fn describe_connection(
@@ -464,22 +460,20 @@ pub(crate) async fn delete_connection(
     input: DeleteConnectionRequest,
 ) -> Result<DeleteConnectionResponse, Error> {
     let name = input.name;
-    for mut plan in cx.attempts() {
+    let found = transact!(cx, |plan| {
         let found = cx.get::<Connection>(&name).await?;
         let found = found.ok_or_else(|| missing("delete", &name))?;
         plan.delete(&found);
-        if cx.commit(plan).await? {
-            delete_connection_secret(cx, &found.value).await;
-            return Ok(DeleteConnectionResponse {
-                connection_arn: Some(arn(cx, &found)),
-                connection_state: Some("DELETING".to_owned()),
-                creation_time: Some(timestamp(found.value.created_ms)),
-                last_modified_time: Some(timestamp(found.value.modified_ms)),
-                last_authorized_time: found.value.authorized_ms.map(timestamp),
-            });
-        }
-    }
-    Err(too_many_writers())
+        found
+    })?;
+    delete_connection_secret(cx, &found.value).await;
+    Ok(DeleteConnectionResponse {
+        connection_arn: Some(arn(cx, &found)),
+        connection_state: Some("DELETING".to_owned()),
+        creation_time: Some(timestamp(found.value.created_ms)),
+        last_modified_time: Some(timestamp(found.value.modified_ms)),
+        last_authorized_time: found.value.authorized_ms.map(timestamp),
+    })
 }
 
 /// Removes the credentials from a connection.

@@ -1,6 +1,6 @@
 //! API destinations: HTTP endpoints that events are sent to.
 
-use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, transact};
 
 use crate::documents::{Connection, Destination};
 use crate::model::{
@@ -197,12 +197,9 @@ pub(crate) async fn delete_api_destination(
     input: DeleteApiDestinationRequest,
 ) -> Result<DeleteApiDestinationResponse, Error> {
     let name = input.name;
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<Destination>(&name).await?;
         plan.delete(&found.ok_or_else(|| missing("delete", &name))?);
-        if cx.commit(plan).await? {
-            return Ok(DeleteApiDestinationResponse {});
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(DeleteApiDestinationResponse {})
 }

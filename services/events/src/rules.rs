@@ -2,7 +2,7 @@
 
 use hearth_kit::pattern::Pattern;
 use hearth_kit::schedule::Schedule;
-use hearth_kit::{Context, Error, Identity, NewDocument, StoredDocument, too_many_writers};
+use hearth_kit::{Context, Error, Identity, NewDocument, StoredDocument, transact};
 
 use crate::buses::TAGS;
 use crate::documents::Rule;
@@ -86,7 +86,7 @@ pub(crate) async fn put_rule(
     let home = &bus.owner_context(cx);
     let name = document(&bus.name, &input.name);
     let provided = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
-    for mut plan in home.attempts() {
+    let rule = transact!(home, |plan| {
         buses::find(home, &bus).await?;
         let found = home.get::<Rule>(&name).await?;
         let old = found.as_ref().map(|found| &found.value);
@@ -127,14 +127,12 @@ pub(crate) async fn put_rule(
                 })?;
             }
         }
-        if home.commit(plan).await? {
-            home.set_timers(&name, &rule).await?;
-            return Ok(PutRuleResponse {
-                rule_arn: Some(rule_arn(home, &name)),
-            });
-        }
-    }
-    Err(too_many_writers())
+        rule
+    })?;
+    home.set_timers(&name, &rule).await?;
+    Ok(PutRuleResponse {
+        rule_arn: Some(rule_arn(home, &name)),
+    })
 }
 
 /// Enables or disables a rule.
@@ -180,7 +178,7 @@ pub(crate) async fn delete_rule(cx: &Context, input: DeleteRuleRequest) -> Resul
     let home = bus.owner_context(cx);
     buses::find(&home, &bus).await?;
     let name = document(&bus.name, &input.name);
-    for mut plan in home.attempts() {
+    transact!(home, |plan| {
         let Some(found) = home.get::<Rule>(&name).await? else {
             return Ok(());
         };
@@ -189,11 +187,7 @@ pub(crate) async fn delete_rule(cx: &Context, input: DeleteRuleRequest) -> Resul
             return Err(validation("Rule can't be deleted since it has targets."));
         }
         plan.delete(&found);
-        if home.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 /// Returns a rule in the list format.

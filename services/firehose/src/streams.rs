@@ -2,7 +2,7 @@
 
 use hearth_kit::{
     Context, Error, NewDocument, SerializedOutput, StoredDocument, TagError, TagRequest, TagRules,
-    Tags, timestamp, too_many_writers,
+    Tags, timestamp, transact,
 };
 use serde_json::{Map, Value, json};
 
@@ -178,17 +178,15 @@ pub(crate) async fn delete(
     input: DeleteDeliveryStreamInput,
 ) -> Result<DeleteDeliveryStreamOutput, Error> {
     let name = input.delivery_stream_name;
-    for mut plan in cx.attempts() {
+    let found = transact!(cx, |plan| {
         let found = stream(cx, &name).await?;
         plan.delete(&found);
-        if cx.commit(plan).await? {
-            let buffer = found.value.buffer(cx.account(), &name);
-            // Harmless: the message log deletes leftover records after a day.
-            drop(cx.platform.messages().purge(&buffer).await);
-            return Ok(DeleteDeliveryStreamOutput::default());
-        }
-    }
-    Err(too_many_writers())
+        found
+    })?;
+    let buffer = found.value.buffer(cx.account(), &name);
+    // Harmless: the message log deletes leftover records after a day.
+    drop(cx.platform.messages().purge(&buffer).await);
+    Ok(DeleteDeliveryStreamOutput::default())
 }
 
 pub(crate) async fn list_tags(

@@ -11,7 +11,7 @@ use hearth_core::limits::{IAM_GROUPS_MAX, IAM_POLICIES_MAX, IAM_ROLES_MAX, IAM_U
 use hearth_core::policy::Policy;
 use hearth_core::store::DocumentType;
 use hearth_kit::{
-    Context, NewDocument, StoredDocument, TransactionBuilder, page as kit_page, too_many_writers,
+    Context, NewDocument, StoredDocument, TransactionBuilder, page as kit_page, transact,
 };
 use serde::{Deserialize, Serialize};
 
@@ -100,7 +100,7 @@ async fn find(cx: &Context, key: &IamKey) -> Result<StoredDocument<IamEntity>, A
 /// Applies a change, and returns the updated entity.
 pub(super) async fn change(cx: &Context, change: IamChange) -> Result<IamEntity, ApiError> {
     let (key, id) = (change.key(), cx.uuid());
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let stamp = ChangeStamp {
             id: &id,
             at: UnixMs(cx.platform.unix_ms()),
@@ -124,11 +124,8 @@ pub(super) async fn change(cx: &Context, change: IamChange) -> Result<IamEntity,
         };
         require_used(cx, &change, &mut plan).await?;
         note_uses(&mut plan, &before, &used_by(&after))?;
-        if cx.commit(plan).await? {
-            return Ok(after);
-        }
-    }
-    Err(too_many_writers())
+        after
+    })
 }
 
 fn create(
@@ -227,7 +224,7 @@ pub(super) async fn delete_checked(
     key: IamKey,
     check: impl Fn(&IamEntity) -> Result<(), ApiError> + Send,
 ) -> Result<(), ApiError> {
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = find(cx, &key).await?;
         if let Some(uses) = uses_of(cx.account(), &found.value) {
             let in_use = || match key {
@@ -243,11 +240,7 @@ pub(super) async fn delete_checked(
         check(&found.value)?;
         plan.delete(&found);
         note_uses(&mut plan, &used_by(&found.value), &BTreeSet::new())?;
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 /// Checks that an entity to be deleted has nothing left that belongs to it.

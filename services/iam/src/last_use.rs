@@ -12,8 +12,7 @@ use hearth_core::iam::{IamEntity, IamKind};
 use hearth_core::ids::{AccountId, UnixMs};
 use hearth_core::store::TRANSACTION_MAX;
 use hearth_kit::{
-    BackgroundTaskFuture, Context, DocumentType, NewDocument, PeriodicTaskFuture, Tags,
-    too_many_writers,
+    BackgroundTaskFuture, Context, DocumentType, NewDocument, PeriodicTaskFuture, Tags, transact,
 };
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -164,7 +163,7 @@ async fn write_due(cx: &Context, until_ms: u64) {
 
 async fn write(cx: &Context, uses: &[(String, LastUse)]) -> Result<(), ApiError> {
     let names: Vec<&str> = uses.iter().map(|(id, _)| id.as_str()).collect();
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let mut stored = cx.get_all::<LastUse>(&names).await?;
         for (name, last) in uses {
             match stored.iter_mut().find(|found| found.name == *name) {
@@ -182,11 +181,7 @@ async fn write(cx: &Context, uses: &[(String, LastUse)]) -> Result<(), ApiError>
                 })?,
             }
         }
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 /// Returns the ids of the account's access keys and roles.

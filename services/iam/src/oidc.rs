@@ -5,7 +5,7 @@ use hearth_core::iam::issuer_error;
 use hearth_core::ids::{AccountId, UnixMs};
 use hearth_kit::{
     Context, DocumentType, NewDocument, StoredDocument, TagError, TagRequest, TagRules, Tags,
-    WatchedDocument, too_many_writers,
+    WatchedDocument, transact,
 };
 use http::Uri;
 use serde::{Deserialize, Serialize};
@@ -158,7 +158,7 @@ pub(super) async fn create(
     };
     provider.validate()?;
     let (name, tags) = (OidcProvider::name(&provider.url), TAGS.create(input.tags)?);
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         if cx.get::<OidcProvider>(name).await?.is_some() {
             let text = format!("Provider with url {} already exists.", provider.url);
             return Err(ApiError::new(codes::ENTITY_ALREADY_EXISTS, text));
@@ -173,14 +173,11 @@ pub(super) async fn create(
             tags: &tags,
             secret: None,
         })?;
-        if cx.commit(plan).await? {
-            return Ok(CreateOpenIDConnectProviderResponse {
-                open_id_connect_provider_arn: Some(OidcProvider::arn(cx.account(), name)),
-                tags: show::tags(&tags),
-            });
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(CreateOpenIDConnectProviderResponse {
+        open_id_connect_provider_arn: Some(OidcProvider::arn(cx.account(), name)),
+        tags: show::tags(&tags),
+    })
 }
 
 async fn read(cx: &Context, arn: &str) -> Result<StoredDocument<OidcProvider>, ApiError> {
@@ -224,13 +221,9 @@ pub(super) async fn delete(
     cx: &Context,
     input: DeleteOpenIDConnectProviderRequest,
 ) -> Result<(), ApiError> {
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         plan.delete(&read(cx, &input.open_id_connect_provider_arn).await?);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 async fn update(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use hearth_aws_protocol::ErrorCode;
-use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, transact};
 
 use crate::address::{ALIAS, KeyRef, not_found};
 use crate::documents::{Alias, Key, KeyLifecycleState};
@@ -82,7 +82,7 @@ pub(crate) async fn create_alias(cx: &Context, input: CreateAliasRequest) -> Res
     let name = input.alias_name;
     check_name(&name)?;
     let arn = cx.arn("kms", &name);
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         if cx.get::<Alias>(&name).await?.is_some() {
             let text = format!("An alias with the name {arn} already exists");
             return Err(Error::new(codes::ALREADY_EXISTS, text));
@@ -103,11 +103,7 @@ pub(crate) async fn create_alias(cx: &Context, input: CreateAliasRequest) -> Res
             tags: &BTreeMap::new(),
             secret: None,
         })?;
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 fn too_many() -> Error {
@@ -120,7 +116,7 @@ fn too_many() -> Error {
 pub(crate) async fn update_alias(cx: &Context, input: UpdateAliasRequest) -> Result<(), Error> {
     let name = input.alias_name;
     check_name(&name)?;
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<Alias>(&name).await?;
         let mut alias = found.ok_or_else(|| missing(cx, &name))?;
         let (address, key) = new_target(cx, &input.target_key_id).await?;
@@ -138,24 +134,16 @@ pub(crate) async fn update_alias(cx: &Context, input: UpdateAliasRequest) -> Res
         };
         plan.unchanged(&key);
         plan.replace(&alias)?;
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 pub(crate) async fn delete_alias(cx: &Context, input: DeleteAliasRequest) -> Result<(), Error> {
     let name = input.alias_name;
     check_name(&name)?;
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<Alias>(&name).await?;
         plan.delete(&found.ok_or_else(|| missing(cx, &name))?);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 pub(crate) async fn list_aliases(

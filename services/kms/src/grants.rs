@@ -7,7 +7,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hearth_core::policy::{Effect, Policy, PolicyValues, Principal, Statement};
-use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, transact};
 
 use crate::access::RequiredPermission;
 use crate::address::KeyRef;
@@ -101,7 +101,7 @@ pub(crate) async fn create_grant(
         grant_token: Some(token(&address, &grant_id)),
         grant_id: Some(grant_id),
     };
-    for mut plan in home.attempts() {
+    transact!(home, |plan| {
         let key = address.key().await?;
         let now_ms = cx.platform.unix_ms();
         key.value.check_state(&address.arn(), now_ms, &[])?;
@@ -124,11 +124,8 @@ pub(crate) async fn create_grant(
             tags: &BTreeMap::new(),
             secret: None,
         })?;
-        if home.commit(plan).await? {
-            return Ok(created);
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(created)
 }
 
 /// Returns a grant in the list format.
@@ -224,15 +221,11 @@ async fn delete_grant(
     grant_id: &str,
     dry_run: Option<bool>,
 ) -> Result<(), Error> {
-    for mut plan in address.home.attempts() {
+    transact!(address.home, |plan| {
         let grant = find(address, grant_id).await?;
         check_dry_run(dry_run)?;
         plan.delete(&grant);
-        if address.home.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 pub(crate) async fn revoke_grant(cx: &Context, input: RevokeGrantRequest) -> Result<(), Error> {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, NewDocument, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, transact};
 
 use crate::documents::{Alias, Rotation};
 use crate::keys::{self, NewKeyParams};
@@ -84,7 +84,7 @@ pub(crate) async fn create(home: &Context, service: &str) -> Result<String, Erro
         journal: None,
         ..home.clone()
     };
-    for mut plan in home.attempts() {
+    transact!(home, |plan| {
         if let Some(found) = home.get::<Alias>(&name).await? {
             return Ok(found.value.key_id);
         }
@@ -118,9 +118,6 @@ pub(crate) async fn create(home: &Context, service: &str) -> Result<String, Erro
             tags: &BTreeMap::new(),
             secret: None,
         })?;
-        if home.commit(plan).await? {
-            return Ok(id);
-        }
-    }
-    Err(too_many_writers())
+        id
+    })
 }

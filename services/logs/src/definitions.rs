@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::store::DocumentType;
-use hearth_kit::{Context, NewDocument, StoredDocument, page, too_many_writers};
+use hearth_kit::{Context, NewDocument, StoredDocument, page, too_many_writers, transact};
 use serde::{Deserialize, Serialize};
 
 use super::errors::invalid;
@@ -153,14 +153,11 @@ pub(super) async fn delete(
     input: DeleteQueryDefinitionRequest,
 ) -> Result<DeleteQueryDefinitionResponse, ApiError> {
     let id = input.query_definition_id;
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<SavedQuery>(&id).await?.ok_or_else(missing)?;
         plan.delete(&found);
-        if cx.commit(plan).await? {
-            return Ok(DeleteQueryDefinitionResponse {
-                success: Some(true),
-            });
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(DeleteQueryDefinitionResponse {
+        success: Some(true),
+    })
 }

@@ -4,9 +4,7 @@
 use hearth_aws_protocol::ApiError;
 use hearth_core::policy::Policy;
 use hearth_core::store::DocumentType;
-use hearth_kit::{
-    AccessQuery, CallError, Context, NewDocument, StoredDocument, page, too_many_writers,
-};
+use hearth_kit::{AccessQuery, CallError, Context, NewDocument, StoredDocument, page, transact};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -74,8 +72,8 @@ pub(super) async fn put(
     };
     deliver::test(cx, &log_delivery).await?;
     let tags = TAGS.create(input.tags)?;
-    for mut plan in cx.attempts() {
-        let destination = match cx.get::<Destination>(&name).await? {
+    let destination = transact!(cx, |plan| {
+        match cx.get::<Destination>(&name).await? {
             Some(mut found) => {
                 found.value.target = target.clone();
                 plan.replace(&found)?;
@@ -95,14 +93,11 @@ pub(super) async fn put(
                 })?;
                 destination
             }
-        };
-        if cx.commit(plan).await? {
-            return Ok(PutDestinationResponse {
-                destination: Some(to_output(cx, &name, destination)),
-            });
         }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(PutDestinationResponse {
+        destination: Some(to_output(cx, &name, destination)),
+    })
 }
 
 // Harmless: the client gets an error for a policy that is not JSON.
@@ -140,14 +135,10 @@ pub(super) async fn describe(
 
 pub(super) async fn delete(cx: &Context, input: DeleteDestinationRequest) -> Result<(), ApiError> {
     let name = input.destination_name;
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<Destination>(&name).await?.ok_or_else(missing)?;
         plan.delete(&found);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 /// Looks up the destination that a subscription target names. Returns the context of the account

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::store::DocumentType;
-use hearth_kit::{Context, NewDocument, StoredDocument, WatchedDocument, page, too_many_writers};
+use hearth_kit::{Context, NewDocument, StoredDocument, WatchedDocument, page, transact};
 use hearth_node::blocking;
 use serde::{Deserialize, Serialize};
 
@@ -89,7 +89,7 @@ pub(super) async fn put(cx: &Context, input: PutMetricFilterRequest) -> Result<(
         pattern,
         transformation,
     };
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         if let Some(mut found) = cx.get::<MetricFilter>(&document).await? {
             filter.created_ms = found.value.created_ms;
             found.value = filter.clone();
@@ -104,11 +104,7 @@ pub(super) async fn put(cx: &Context, input: PutMetricFilterRequest) -> Result<(
                 secret: None,
             })?;
         }
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 pub(super) async fn describe(
@@ -171,18 +167,14 @@ pub(super) async fn delete(cx: &Context, input: DeleteMetricFilterRequest) -> Re
     let group = settings::group(cx, name).await?;
     group.check(cx).await?;
     let document = format!("{}:{}", group.name, input.filter_name);
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<MetricFilter>(&document).await?;
         let found = found.ok_or_else(|| {
             let text = "The specified metric filter does not exist.";
             ApiError::new(codes::RESOURCE_NOT_FOUND, text)
         })?;
         plan.delete(&found);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 pub(super) async fn test(

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use hearth_aws_protocol::ApiError;
 use hearth_core::policy::{Effect, Statement};
 use hearth_core::store::DocumentType;
-use hearth_kit::{Context, NewDocument, StoredDocument, page, too_many_writers};
+use hearth_kit::{Context, NewDocument, StoredDocument, page, transact};
 use serde::{Deserialize, Serialize};
 
 use super::errors::invalid;
@@ -79,7 +79,7 @@ pub(super) async fn put(
         text,
         updated_ms: cx.platform.unix_ms(),
     };
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         if let Some(mut found) = cx.get::<Policy>(&name).await? {
             found.value = policy.clone();
             plan.replace(&found)?;
@@ -93,14 +93,11 @@ pub(super) async fn put(
                 secret: None,
             })?;
         }
-        if cx.commit(plan).await? {
-            return Ok(PutResourcePolicyResponse {
-                resource_policy: Some(to_output(name, policy)),
-                revision_id: None,
-            });
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(PutResourcePolicyResponse {
+        resource_policy: Some(to_output(name, policy)),
+        revision_id: None,
+    })
 }
 
 pub(super) async fn describe(
@@ -122,18 +119,14 @@ pub(super) async fn delete(
     input: DeleteResourcePolicyRequest,
 ) -> Result<(), ApiError> {
     let name = input.policy_name.unwrap_or_default();
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<Policy>(&name).await?;
         let found = found.ok_or_else(|| {
             let text = format!("Policy with name [{name}] does not exist");
             ApiError::new(codes::RESOURCE_NOT_FOUND, text)
         })?;
         plan.delete(&found);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::ids::{NodeId, UnixMs};
 use hearth_core::logs::{LogGroupChange, StreamName};
 use hearth_core::store::{DocumentType, TRANSACTION_MAX};
-use hearth_kit::{Context, NewDocument, PeriodicTaskFuture, too_many_writers};
+use hearth_kit::{Context, NewDocument, PeriodicTaskFuture, transact};
 use hearth_logstore::size::counted_bytes;
 use hearth_proto::internal::v1 as pb;
 use serde::{Deserialize, Serialize};
@@ -142,7 +142,7 @@ pub(super) async fn delete(cx: &Context, input: DeleteLogStreamRequest) -> Resul
 async fn record_stream(cx: &Context, group: &Group, stream: &StreamName) -> Result<bool, ApiError> {
     let document = format!("{}:{stream}", group.name);
     let now = UnixMs(cx.platform.unix_ms());
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         match cx.get::<CreatedStream>(&document).await? {
             Some(found) if found.value.exists(group) => return Ok(false),
             Some(mut found) => {
@@ -164,11 +164,8 @@ async fn record_stream(cx: &Context, group: &Group, stream: &StreamName) -> Resu
                 })?;
             }
         }
-        if cx.commit(plan).await? {
-            return Ok(true);
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(true)
 }
 
 /// Removes the documents of created streams once they are a day old. A stream that has events

@@ -7,7 +7,7 @@ use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::logs::GroupName;
 use hearth_core::store::DocumentType;
 use hearth_kit::requests::GetFunctionConfiguration;
-use hearth_kit::{Context, NewDocument, StoredDocument, WatchedDocument, page, too_many_writers};
+use hearth_kit::{Context, NewDocument, StoredDocument, WatchedDocument, page, transact};
 use serde::{Deserialize, Serialize};
 
 use super::deliver::{self, LogDelivery, SubscriptionTarget};
@@ -194,7 +194,7 @@ async fn write(
     document: &str,
     mut subscription: Subscription,
 ) -> Result<(), ApiError> {
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         if let Some(mut found) = cx.get::<Subscription>(document).await? {
             subscription.created_ms = found.value.created_ms;
             found.value = subscription.clone();
@@ -212,11 +212,7 @@ async fn write(
                 secret: None,
             })?;
         }
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 pub(super) async fn describe(
@@ -262,16 +258,12 @@ pub(super) async fn delete(
     let group = settings::group(cx, name).await?;
     group.check(cx).await?;
     let document = format!("{}:{}", group.name, input.filter_name);
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<Subscription>(&document).await?;
         let found = found.ok_or_else(|| {
             let text = "The specified subscription filter does not exist.";
             ApiError::new(codes::RESOURCE_NOT_FOUND, text)
         })?;
         plan.delete(&found);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }

@@ -6,7 +6,7 @@
 use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
 use hearth_core::store::DocumentType;
-use hearth_kit::{Context, NewDocument, StoredDocument, page, too_many_writers};
+use hearth_kit::{Context, NewDocument, StoredDocument, page, transact};
 use serde::{Deserialize, Serialize};
 
 use super::metric_filters::PAGE;
@@ -104,7 +104,7 @@ pub(super) async fn put(
         policy: None,
     };
     let tags = TAGS.create(input.tags)?;
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         match cx.get::<DeliveryDestination>(&name).await? {
             Some(mut found) => {
                 let policy = found.value.policy.take();
@@ -121,13 +121,10 @@ pub(super) async fn put(
                 secret: None,
             })?,
         }
-        if cx.commit(plan).await? {
-            return Ok(PutDeliveryDestinationResponse {
-                delivery_destination: Some(to_output(cx, &name, desired)),
-            });
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(PutDeliveryDestinationResponse {
+        delivery_destination: Some(to_output(cx, &name, desired)),
+    })
 }
 
 async fn find(cx: &Context, name: String) -> Result<StoredDocument<DeliveryDestination>, ApiError> {
@@ -169,14 +166,10 @@ pub(super) async fn delete(
     cx: &Context,
     input: DeleteDeliveryDestinationRequest,
 ) -> Result<(), ApiError> {
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = find(cx, input.name.clone()).await?;
         plan.delete(&found);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 async fn set_policy(cx: &Context, name: String, policy: Option<&str>) -> Result<(), ApiError> {

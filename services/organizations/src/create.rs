@@ -9,7 +9,7 @@ use hearth_core::iam::{IamEntity, IamKind, IdentityPermissions, unique_id};
 use hearth_core::ids::{AccountId, UnixMs};
 use hearth_kit::{
     Context, DocumentType, Error, NewDocument, StoredDocument, Tags, TransactionBuilder, timestamp,
-    too_many_writers,
+    too_many_writers, transact,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -129,7 +129,7 @@ async fn claim(
         return Ok(Err("ACCOUNT_LIMIT_EXCEEDED"));
     }
     let name = &input.account_name;
-    for mut plan in cx.attempts() {
+    let claim = transact!(cx, |plan| {
         let mut random = [0; 8];
         cx.platform.fill_random(&mut random);
         // The first digit is not zero, because spreadsheets and YAML would drop it.
@@ -150,11 +150,9 @@ async fn claim(
             let text = format!("An account with the name {name} exists already.");
             return Err(Error::new(codes::CONSTRAINT_VIOLATION, text));
         }
-        if cx.commit(plan).await? {
-            return Ok(Ok(claim.account));
-        }
-    }
-    Err(too_many_writers())
+        claim
+    })?;
+    Ok(Ok(claim.account))
 }
 
 /// Adds a claim to a transaction. Returns `false` if another account has it.

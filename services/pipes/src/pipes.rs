@@ -4,7 +4,7 @@
 
 use hearth_kit::{
     Context, Error, HandlerFuture, InputMembers, NewDocument, SerializedOutput, StoredDocument,
-    TagError, TagRequest, TagRules, Tags, timestamp, too_many_writers,
+    TagError, TagRequest, TagRules, Tags, timestamp, transact,
 };
 use hearth_lambda::mapping::stream::{SOURCE, ShardProgress};
 use hearth_lambda::mapping::{Mapping, Pipe, SourceKind};
@@ -132,7 +132,7 @@ pub(crate) async fn create_pipe(
     let role = input.role_arn;
     let pipe = build_pipe(cx, &cx.uuid(), &name, &role, &settings, runs)?;
     let tags = TAGS.create(input.tags)?;
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         if cx.get::<Pipe>(&name).await?.is_some() {
             let text = format!("Pipe {name} already exists.");
             return Err(Error::new(codes::CONFLICT, text));
@@ -146,13 +146,10 @@ pub(crate) async fn create_pipe(
             tags: &tags,
             secret: None,
         })?;
-        if cx.commit(plan).await? {
-            let current = if runs { "CREATING" } else { "STOPPED" };
-            let pipe = (&pipe, &settings);
-            return Ok(changed!(CreatePipeResponse, pipe, state(runs), current));
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    let current = if runs { "CREATING" } else { "STOPPED" };
+    let pipe = (&pipe, &settings);
+    Ok(changed!(CreatePipeResponse, pipe, state(runs), current))
 }
 
 /// Changes a pipe: "EventBridge only updates the fields you have specified in the request."
@@ -289,19 +286,17 @@ pub(crate) async fn delete_pipe(
     input: DeletePipeRequest,
 ) -> Result<DeletePipeResponse, Error> {
     let name = input.name;
-    for mut plan in cx.attempts() {
+    let found = transact!(cx, |plan| {
         let found = find(cx, &name).await?;
         plan.delete(&found);
-        if cx.commit(plan).await? {
-            let pipe = found.value;
-            delete_positions(cx, &pipe.source.id).await?;
-            let settings = PipeSettings::from_pipe(&pipe)?;
-            let pipe = (&pipe, &settings);
-            let desired = "DELETED".to_owned();
-            return Ok(changed!(DeletePipeResponse, pipe, desired, "DELETING"));
-        }
-    }
-    Err(too_many_writers())
+        found
+    })?;
+    let pipe = found.value;
+    delete_positions(cx, &pipe.source.id).await?;
+    let settings = PipeSettings::from_pipe(&pipe)?;
+    let pipe = (&pipe, &settings);
+    let desired = "DELETED".to_owned();
+    Ok(changed!(DeletePipeResponse, pipe, desired, "DELETING"))
 }
 
 /// Deletes the stored read positions of a pipe in its source stream.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use hearth_core::ids::AccountId;
 use hearth_kit::{
-    Context, DocumentType, Error, NewDocument, StoredDocument, WatchedDocument, too_many_writers,
+    Context, DocumentType, Error, NewDocument, StoredDocument, WatchedDocument, transact,
 };
 use serde::{Deserialize, Serialize};
 
@@ -71,7 +71,7 @@ impl BucketOwner {
     /// The controllers do not respond.
     pub async fn claim(cx: &Context, bucket: &str) -> Result<Option<AccountId>, Error> {
         let store = platform(cx);
-        for mut plan in store.attempts() {
+        transact!(store, |plan| {
             if let Some(owner) = Self::read(cx, bucket).await? {
                 return Ok(Some(owner));
             }
@@ -81,11 +81,8 @@ impl BucketOwner {
                 tags: &BTreeMap::new(),
                 secret: None,
             })?;
-            if store.commit(plan).await? {
-                return Ok(None);
-            }
-        }
-        Err(too_many_writers())
+        })?;
+        Ok(None)
     }
 
     /// Frees a name, if the account of `cx` has it.

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hearth_kit::{
-    Context, DocumentType, Error, ErrorCode, NewDocument, StoredDocument, WatchedDocument,
-    too_many_writers,
+    Context, DocumentType, Error, ErrorCode, NewDocument, StoredDocument, WatchedDocument, transact,
 };
 use serde::{Deserialize, Serialize};
 
@@ -66,7 +65,7 @@ impl BucketSettings {
         bucket: &str,
         changes: &[(&str, Option<String>)],
     ) -> Result<(), Error> {
-        for mut plan in cx.attempts() {
+        transact!(cx, |plan| {
             let found = cx.get::<Self>(bucket).await?;
             let mut settings = found.as_ref().map(|found| found.value.clone());
             let Self(all) = settings.get_or_insert_default();
@@ -99,11 +98,7 @@ impl BucketSettings {
                 }
                 None => plan.create(new)?,
             }
-            if cx.commit(plan).await? {
-                return Ok(());
-            }
-        }
-        Err(too_many_writers())
+        })
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use hearth_aws_protocol::Timestamp;
-use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, transact};
 
 use crate::documents::{CreationInfo, Group, SCHEDULES_MAX, Schedule, ScheduleTiming};
 use crate::model::{
@@ -108,7 +108,7 @@ pub(crate) async fn create_schedule(
     let created = CreateScheduleOutput {
         schedule_arn: Some(arn(cx, &name)),
     };
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         if let Some(found) = cx.get::<Schedule>(&name).await? {
             let token = &schedule.origin.token;
             if token.is_some() && found.value.origin.token == *token {
@@ -128,11 +128,8 @@ pub(crate) async fn create_schedule(
             tags: &BTreeMap::new(),
             secret: None,
         })?;
-        if cx.commit(plan).await? {
-            return Ok(created);
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(created)
 }
 
 /// Replaces all settings of a schedule: "If you leave an optional parameter out, it is set to its
@@ -227,14 +224,11 @@ pub(crate) async fn delete_schedule(
     input: DeleteScheduleInput,
 ) -> Result<DeleteScheduleOutput, Error> {
     let name = document(input.group_name, input.name);
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<Schedule>(&name).await?;
         plan.delete(&found.ok_or_else(|| missing(&name))?);
-        if cx.commit(plan).await? {
-            return Ok(DeleteScheduleOutput::default());
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(DeleteScheduleOutput::default())
 }
 
 pub(crate) async fn list_schedules(

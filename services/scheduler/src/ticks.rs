@@ -13,7 +13,7 @@ use hearth_core::store::JsonBody;
 use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::requests::MessageAttribute;
 use hearth_kit::timers::{Timer, TimerMessage, TimerSource};
-use hearth_kit::{CallError, Context, Error, StoredDocument, TargetMessage, too_many_writers};
+use hearth_kit::{CallError, Context, Error, StoredDocument, TargetMessage, transact};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
@@ -360,15 +360,11 @@ impl TargetCall {
 
 /// Deletes a schedule that has ended.
 async fn delete(cx: &Context, name: &str, series: &str) -> Result<(), Error> {
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<Schedule>(name).await?;
         let Some(found) = found.filter(|found| found.value.series == series) else {
             return Ok(());
         };
         plan.delete(&found);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }

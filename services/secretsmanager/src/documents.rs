@@ -3,9 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hearth_kit::{
-    Context, DocumentType, Error, StoredDocument, TransactionBuilder, too_many_writers,
-};
+use hearth_kit::{Context, DocumentType, Error, StoredDocument, TransactionBuilder, transact};
 use serde::{Deserialize, Serialize};
 
 use crate::errors::{marked_for_deletion, no_such_secret};
@@ -187,13 +185,11 @@ pub(crate) async fn change<T: Send>(
     mut decide: impl FnMut(&mut TransactionBuilder, &mut StoredDocument<Secret>) -> Result<T, Error>
     + Send,
 ) -> Result<(StoredDocument<Secret>, T), Error> {
-    for mut plan in cx.attempts() {
+    let (secret, decided) = transact!(cx, |plan| {
         let mut secret = find_active(cx, secret_id).await?;
         let decided = decide(&mut plan, &mut secret)?;
         plan.replace(&secret)?;
-        if cx.commit(plan).await? {
-            return Ok((secret, decided));
-        }
-    }
-    Err(too_many_writers())
+        (secret, decided)
+    })?;
+    Ok((secret, decided))
 }

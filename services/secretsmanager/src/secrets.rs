@@ -3,7 +3,7 @@
 
 use hearth_kit::{
     Context, Error, KeyUse, NewDocument, StoredDocument, TagChange, TagError, TagRequest, TagRules,
-    Tags, timestamp, too_many_writers,
+    Tags, timestamp, too_many_writers, transact,
 };
 
 use crate::documents::{self, Secret, arn, change, find, find_active};
@@ -188,7 +188,7 @@ pub(crate) async fn update_secret(
         input.secret_binary,
     )?;
     let id = input.secret_id;
-    for mut plan in cx.attempts() {
+    let secret = transact!(cx, |plan| {
         let mut secret = find_active(cx, &id).await?;
         if let Some(description) = &input.description {
             secret.value.description = Some(description.clone()).filter(|text| !text.is_empty());
@@ -215,15 +215,13 @@ pub(crate) async fn update_secret(
         }
         secret.value.changed_ms = cx.platform.unix_ms();
         plan.replace(&secret)?;
-        if cx.commit(plan).await? {
-            return Ok(UpdateSecretResponse {
-                arn: Some(arn(cx, &secret)),
-                name: Some(secret.name),
-                version_id: value.map(|value| value.token),
-            });
-        }
-    }
-    Err(too_many_writers())
+        secret
+    })?;
+    Ok(UpdateSecretResponse {
+        arn: Some(arn(cx, &secret)),
+        name: Some(secret.name),
+        version_id: value.map(|value| value.token),
+    })
 }
 
 /// Milliseconds until a deleted secret is removed permanently.
@@ -260,7 +258,7 @@ pub(crate) async fn delete_secret(
         name: Some(name.to_owned()),
         deletion_date: Some(timestamp(end_ms)),
     };
-    for mut plan in cx.attempts() {
+    let secret = transact!(cx, |plan| {
         let found = if is_forced {
             find(cx, &id).await
         } else {
@@ -285,11 +283,9 @@ pub(crate) async fn delete_secret(
             secret.value.deletion_ms = Some(end_ms);
             plan.replace(&secret)?;
         }
-        if cx.commit(plan).await? {
-            return Ok(response(arn(cx, &secret), &secret.name));
-        }
-    }
-    Err(too_many_writers())
+        secret
+    })?;
+    Ok(response(arn(cx, &secret), &secret.name))
 }
 
 pub(crate) async fn restore_secret(
@@ -297,18 +293,16 @@ pub(crate) async fn restore_secret(
     input: RestoreSecretRequest,
 ) -> Result<RestoreSecretResponse, Error> {
     let id = input.secret_id;
-    for mut plan in cx.attempts() {
+    let secret = transact!(cx, |plan| {
         let mut secret = find(cx, &id).await?;
         secret.value.deletion_ms = None;
         plan.replace(&secret)?;
-        if cx.commit(plan).await? {
-            return Ok(RestoreSecretResponse {
-                arn: Some(arn(cx, &secret)),
-                name: Some(secret.name),
-            });
-        }
-    }
-    Err(too_many_writers())
+        secret
+    })?;
+    Ok(RestoreSecretResponse {
+        arn: Some(arn(cx, &secret)),
+        name: Some(secret.name),
+    })
 }
 
 pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {

@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, DocumentType, Error, NewDocument, StoredDocument, too_many_writers};
+use hearth_kit::{
+    Context, DocumentType, Error, NewDocument, StoredDocument, too_many_writers, transact,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::attributes::Attributes;
@@ -155,7 +157,7 @@ pub(crate) async fn create_application(
     let secret = serde_json::to_string(&secrets);
     let secret = secret.map_err(|error| Error::internal_failure(error.to_string()))?;
     let document = format!("{platform}/{name}");
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         // Creating an app that already exists overwrites its attributes.
         match cx.get::<PushApp>(&document).await? {
             Some(found) => plan.unchanged(&found),
@@ -172,13 +174,10 @@ pub(crate) async fn create_application(
             tags: &BTreeMap::new(),
             secret: Some(&secret),
         })?;
-        if cx.commit(plan).await? {
-            return Ok(CreatePlatformApplicationResponse {
-                platform_application_arn: Some(arn_of(cx, &format!("app/{document}"))),
-            });
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(CreatePlatformApplicationResponse {
+        platform_application_arn: Some(arn_of(cx, &format!("app/{document}"))),
+    })
 }
 
 /// Deletes an app with its devices.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, DocumentType, Error, NewDocument, too_many_writers};
+use hearth_kit::{Context, DocumentType, Error, NewDocument, transact};
 use serde::{Deserialize, Serialize};
 
 use crate::attributes::Attributes;
@@ -66,7 +66,7 @@ pub(crate) async fn set(
         let checked = check(name, value);
         checked.map_err(|why| Error::new(codes::INVALID_PARAMETER, why))?;
     }
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = cx.get::<SmsSettings>(NAME).await?;
         if let Some(found) = &found {
             plan.unchanged(found);
@@ -79,11 +79,8 @@ pub(crate) async fn set(
             tags: &BTreeMap::new(),
             secret: None,
         })?;
-        if cx.commit(plan).await? {
-            return Ok(SetSMSAttributesResponse::default());
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(SetSMSAttributesResponse::default())
 }
 
 pub(crate) async fn get(

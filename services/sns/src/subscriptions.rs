@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_kit::{Context, Error, NewDocument, StoredDocument, Target, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, Target, transact};
 use sha2::{Digest as _, Sha256};
 
 use crate::arn::{self, TopicArn};
@@ -153,7 +153,7 @@ async fn create_subscription(
     new: Subscription,
     request: &Attributes,
 ) -> Result<Subscription, Error> {
-    for mut plan in home.attempts() {
+    transact!(home, |plan| {
         if let Some(found) = home.get::<Subscription>(name).await? {
             if attributes::attributes_match(&found.value.attributes, request, &new.attributes) {
                 return Ok(found.value);
@@ -173,11 +173,8 @@ async fn create_subscription(
             tags: &BTreeMap::new(),
             secret: None,
         })?;
-        if home.commit(plan).await? {
-            return Ok(new);
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(new)
 }
 
 /// Returns the ARN of a subscription by the name of its document.
@@ -228,7 +225,7 @@ pub(crate) async fn confirm(
 /// Restores a cancelled subscription.
 async fn restore(home: &Context, arn: &TopicArn, name: &str, token: &str) -> Result<(), Error> {
     let oldest = home.platform.unix_ms().saturating_sub(RESTORABLE_MS);
-    for mut plan in home.attempts() {
+    transact!(home, |plan| {
         let cancelled = home.get::<CancelledSubscription>(name).await?;
         let topic = home.get::<Topic>(&arn.name).await?;
         let (Some(cancelled), Some(topic)) = (cancelled, topic) else {
@@ -252,11 +249,7 @@ async fn restore(home: &Context, arn: &TopicArn, name: &str, token: &str) -> Res
             tags: &BTreeMap::new(),
             secret: None,
         })?;
-        if home.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 pub(crate) async fn unsubscribe(cx: &Context, input: UnsubscribeInput) -> Result<(), Error> {
@@ -272,7 +265,7 @@ pub(crate) async fn cancel(
 ) -> Result<(), Error> {
     let (arn, id) = arn::subscription(cx, &input.subscription_arn)?;
     let (home, name) = (&arn.owner_context(cx), format!("{}/{id}", arn.name));
-    for mut plan in home.attempts() {
+    let (subscription, is_notified) = transact!(home, |plan| {
         let Some(found) = home.get::<Subscription>(&name).await? else {
             return Ok(());
         };
@@ -310,21 +303,19 @@ pub(crate) async fn cancel(
                 secret: None,
             })?;
         }
-        if home.commit(plan).await? {
-            if is_notified {
-                deliver::request_confirmation(
-                    home,
-                    &arn,
-                    &name,
-                    &subscription,
-                    ConfirmationKind::Unsubscribed,
-                )
-                .await?;
-            }
-            return Ok(());
-        }
+        (subscription, is_notified)
+    })?;
+    if is_notified {
+        deliver::request_confirmation(
+            home,
+            &arn,
+            &name,
+            &subscription,
+            ConfirmationKind::Unsubscribed,
+        )
+        .await?;
     }
-    Err(too_many_writers())
+    Ok(())
 }
 
 pub(crate) async fn get_subscription_attributes(

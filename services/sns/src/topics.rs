@@ -2,7 +2,7 @@
 
 use hearth_kit::{
     Context, Error, NewDocument, StoredDocument, TagError, TagRequest, TagRules, Tags,
-    too_many_writers,
+    too_many_writers, transact,
 };
 
 use crate::arn::{self, TopicArn};
@@ -78,7 +78,7 @@ pub(crate) async fn create_topic(
         attributes: requested,
         deleted: 0,
     };
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         if let Some(found) = cx.get::<Topic>(&name).await? {
             if !attributes::attributes_match(&found.value.attributes, &request, &topic.attributes) {
                 let text = "Attributes Reason: Topic already exists with different attributes";
@@ -107,13 +107,10 @@ pub(crate) async fn create_topic(
             tags: &tags,
             secret: None,
         })?;
-        if cx.commit(plan).await? {
-            return Ok(CreateTopicResponse {
-                topic_arn: Some(arn),
-            });
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(CreateTopicResponse {
+        topic_arn: Some(arn),
+    })
 }
 
 /// Deletes a topic with its subscriptions. A topic that does not exist is not an error.
@@ -133,7 +130,7 @@ pub(crate) async fn delete_topic(cx: &Context, input: DeleteTopicInput) -> Resul
         }
         cx.commit(plan).await?;
     }
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let Some(topic) = cx.get::<Topic>(&arn.name).await? else {
             return Ok(());
         };
@@ -141,11 +138,7 @@ pub(crate) async fn delete_topic(cx: &Context, input: DeleteTopicInput) -> Resul
         let rejection = Error::new(codes::CONCURRENT_ACCESS, text);
         plan.require_none::<Subscription>(&prefix, rejection);
         plan.delete(&topic);
-        if cx.commit(plan).await? {
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+    })
 }
 
 pub(crate) async fn get_topic_attributes(

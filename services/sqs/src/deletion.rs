@@ -10,9 +10,7 @@ use hearth_core::store::{DocumentType, JsonBody, Key};
 use hearth_kit::deliveries::{Delivery, DeliveryOutcome};
 use hearth_kit::messages::Target;
 use hearth_kit::timers::{Timer, TimerMessage, TimerSource};
-use hearth_kit::{
-    Context, Error, NewDocument, StoredDocument, TransactionBuilder, too_many_writers,
-};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, TransactionBuilder, transact};
 use serde::{Deserialize, Serialize};
 
 use crate::address::QueueRef;
@@ -62,7 +60,7 @@ impl TimerSource for QueueTombstone {
 pub(crate) async fn delete_queue(cx: &Context, input: DeleteQueueRequest) -> Result<(), Error> {
     let address = QueueRef::from_url(cx, &input.queue_url)?;
     let home = address.owner_context(cx);
-    for mut plan in home.attempts() {
+    let (found, tombstone) = transact!(home, |plan| {
         let found = home.get::<Queue>(&address.name).await?;
         let found = found.ok_or_else(no_queue)?;
         plan.delete(&found);
@@ -76,16 +74,14 @@ pub(crate) async fn delete_queue(cx: &Context, input: DeleteQueueRequest) -> Res
             tags: &BTreeMap::new(),
             secret: None,
         })?;
-        if home.commit(plan).await? {
-            let target = found.value.target(&address);
-            // Harmless: the tombstone's timer purges the queue again.
-            drop(home.platform.messages().purge(&target).await);
-            // Harmless: the timers of stored documents are rebuilt periodically.
-            drop(home.set_timers(&address.name, &tombstone).await);
-            return Ok(());
-        }
-    }
-    Err(too_many_writers())
+        (found, tombstone)
+    })?;
+    let target = found.value.target(&address);
+    // Harmless: the tombstone's timer purges the queue again.
+    drop(home.platform.messages().purge(&target).await);
+    // Harmless: the timers of stored documents are rebuilt periodically.
+    drop(home.set_timers(&address.name, &tombstone).await);
+    Ok(())
 }
 
 /// If a queue with this name was just deleted, waits until all gateways have learned of that, and

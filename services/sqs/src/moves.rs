@@ -13,7 +13,7 @@ use hearth_core::store::JsonBody;
 use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::messages::{LeaseRequest, LeaseSource, QueueLease};
 use hearth_kit::timers::{Timer, TimerMessage, TimerSource};
-use hearth_kit::{Context, Error, NewDocument, StoredDocument, too_many_writers};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, transact};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -151,7 +151,7 @@ pub(crate) async fn start_message_move_task(
     };
     let name = format!("{}/{:016x}", source.name, u64::MAX - started_ms);
     let mut is_promised = false;
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let known = tasks(cx, &source).await?;
         if known.iter().any(|found| is_active(&found.value)) {
             return Err(invalid(
@@ -179,12 +179,9 @@ pub(crate) async fn start_message_move_task(
         if !std::mem::replace(&mut is_promised, true) {
             cx.set_timers(&name, &task).await?;
         }
-        if cx.commit(plan).await? {
-            let task_handle = Some(handle(&task));
-            return Ok(StartMessageMoveTaskResult { task_handle });
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    let task_handle = Some(handle(&task));
+    Ok(StartMessageMoveTaskResult { task_handle })
 }
 
 impl TimerSource for MoveTask {

@@ -3,7 +3,7 @@
 use hearth_kit::messages::QueueCounts;
 use hearth_kit::{
     Context, Error, NewDocument, StoredDocument, TagChange, TagError, TagRequest, TagRules, Tags,
-    page, too_many_writers,
+    page, transact,
 };
 
 use crate::address::{QueueRef, check_name};
@@ -42,7 +42,7 @@ pub(crate) async fn create_queue(
     let queue_url = Some(address.url(cx));
     let provided = attributes::check(&provided, is_fifo)?;
     let tags = TAGS.create(input.tags)?;
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         if let Some(found) = cx.get::<Queue>(&address.name).await? {
             let known = &found.value.attributes;
             let differs = |(name, value): &(&String, &String)| {
@@ -72,12 +72,9 @@ pub(crate) async fn create_queue(
             tags: &tags,
             secret: None,
         })?;
-        if cx.commit(plan).await? {
-            metrics::depths(cx, &address, QueueCounts::default());
-            return Ok(CreateQueueResult { queue_url });
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    metrics::depths(cx, &address, QueueCounts::default());
+    Ok(CreateQueueResult { queue_url })
 }
 
 /// Checks that the dead-letter queue of a redrive policy exists and accepts the queue's messages.

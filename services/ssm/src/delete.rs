@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use hearth_kit::{Context, Error, too_many_writers};
+use hearth_kit::{Context, Error, transact};
 
 use crate::documents::{Parameter, StoredVersion};
 use crate::model::{
@@ -53,7 +53,7 @@ pub(crate) async fn delete_parameters(
 
 /// Deletes a parameter, if it exists. All its documents fit into one transaction.
 async fn delete(cx: &Context, name: &ParameterName) -> Result<bool, Error> {
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let Some(found) = cx.get::<Parameter>(name.document()).await? else {
             return Ok(false);
         };
@@ -61,9 +61,6 @@ async fn delete(cx: &Context, name: &ParameterName) -> Result<bool, Error> {
         for number in found.value.oldest()..found.value.latest.number {
             plan.remove::<StoredVersion>(&name.version(number));
         }
-        if cx.commit(plan).await? {
-            return Ok(true);
-        }
-    }
-    Err(too_many_writers())
+    })?;
+    Ok(true)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hearth_kit::{
     Context, Error, KeyUse, NewDocument, StoredDocument, TagError, TagRequest, TagRules, Tags,
-    too_many_writers,
+    transact,
 };
 
 use crate::documents::{Parameter, SECURE, StoredVersion, VERSIONS_MAX};
@@ -32,7 +32,7 @@ pub(crate) async fn put_parameter(
              please use AddTagsToResource or RemoveTagsFromResource.",
         ));
     }
-    for mut plan in cx.attempts() {
+    let latest = transact!(cx, |plan| {
         let found = cx.get::<Parameter>(name.document()).await?;
         let latest = match found {
             None => {
@@ -69,14 +69,12 @@ pub(crate) async fn put_parameter(
         latest
             .check_key(cx, &name.arn(cx.scope()), KeyUse::Encrypt)
             .await?;
-        if cx.commit(plan).await? {
-            return Ok(PutParameterResult {
-                version: Some(latest.number),
-                tier: Some(latest.tier),
-            });
-        }
-    }
-    Err(too_many_writers())
+        latest
+    })?;
+    Ok(PutParameterResult {
+        version: Some(latest.number),
+        tier: Some(latest.tier),
+    })
 }
 
 /// Returns the version that a request creates, and its value if that is secret. Members that the

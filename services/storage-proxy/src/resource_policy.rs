@@ -10,9 +10,7 @@ use hearth_aws_client::Service;
 use hearth_aws_protocol::{ApiError, ErrorCode};
 use hearth_core::Arn;
 use hearth_core::policy::Policy;
-use hearth_kit::{
-    Context, DocumentType, NewDocument, StoredDocument, WatchedDocument, too_many_writers,
-};
+use hearth_kit::{Context, DocumentType, NewDocument, StoredDocument, WatchedDocument, transact};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -212,7 +210,7 @@ impl PolicyTarget<'_> {
         expected: Option<&str>,
     ) -> Result<Option<u64>, ApiError> {
         let (cx, name) = (self.namespace.cx, document_name(self.arn));
-        for mut plan in cx.attempts() {
+        let (old_id, revision_id) = transact!(cx, |plan| {
             let found = cx.get::<StoragePolicy>(name).await?;
             let old_id = found.as_ref().map(|found| found.value.revision_id);
             let current = old_id.map_or_else(|| NO_POLICY.to_owned(), |id| id.to_string());
@@ -236,11 +234,9 @@ impl PolicyTarget<'_> {
                     secret: None,
                 })?,
             }
-            if cx.commit(plan).await? {
-                return Ok(policy.map(|_| revision_id).or(old_id));
-            }
-        }
-        Err(too_many_writers())
+            (old_id, revision_id)
+        })?;
+        Ok(policy.map(|_| revision_id).or(old_id))
     }
 
     /// Returns the document names of the policies of the resource and of its streams or consumers.

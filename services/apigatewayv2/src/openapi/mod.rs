@@ -6,7 +6,7 @@ mod import;
 
 use hearth_apigateway_shared::openapi::parse;
 use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
-use hearth_kit::{Context, Error, HandlerFuture, StoredDocument, too_many_writers};
+use hearth_kit::{Context, Error, HandlerFuture, StoredDocument, transact};
 use serde_json::{Value, json};
 
 use crate::apis;
@@ -110,7 +110,7 @@ pub(crate) fn reimport<'a>(
     Box::pin(async move {
         let imported = imported(cx, &members.named)?;
         let id = text(&members.named, "ApiId").unwrap_or_default();
-        for mut plan in cx.attempts() {
+        let changing = transact!(cx, |plan| {
             let mut changing = ApiUpdate::read(cx, id).await?;
             if changing.is_websocket() {
                 return Err(bad_request("Import is supported only for HTTP APIs"));
@@ -129,12 +129,10 @@ pub(crate) fn reimport<'a>(
             changing.definition.value = imported.definition.clone();
             changing.write(cx, &mut plan)?;
             plan.replace(&changing.api)?;
-            if cx.commit(plan).await? {
-                let shown = apis::response_members(cx, changing.api);
-                return build_response(operation, with_warnings(shown, imported.warnings));
-            }
-        }
-        Err(too_many_writers())
+            changing
+        })?;
+        let shown = apis::response_members(cx, changing.api);
+        build_response(operation, with_warnings(shown, imported.warnings))
     })
 }
 
