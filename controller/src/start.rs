@@ -264,7 +264,7 @@ pub async fn start_on(
     // and frees disk space that the logs need to start.
     let local = LocalBlobs::open(options.data_dir.join("blobs")).map_err(StartError::Blobs)?;
     let (storage, keys) = storage::open(&options, storage, &node_env.random).await?;
-    let health = Health::new(node_env.clock.clone());
+    let health = Health::default();
     crate::watch::mark_starting(&health);
     let shutdown = Shutdown::new(health.clone());
     let mut raft = raft_options(&options, dialer.clone(), Arc::clone(&storage), &node_env);

@@ -199,7 +199,7 @@ pub async fn start(mut options: Options, node_env: NodeEnv) -> Result<Gateway, S
     let admin = node_env.net.listen(options.admin_listen).await;
     let admin = admin.map_err(StartError::AdminListen)?;
     let (addr, admin_addr) = (ports.addr, admin.local_addr());
-    let health = Health::new(node_env.clock.clone());
+    let health = Health::default();
     health.set_ready("catalog", false, "not yet received");
     health.set_ready("workers", false, "none connected");
     let shutdown = Shutdown::new(health.clone());

@@ -213,7 +213,7 @@ pub(crate) async fn start_with(
         interfaces,
     };
     let engine = engine(&options, &node_env, driver, parts, incarnation, &metrics)?;
-    let health = Health::new(Arc::clone(&node_env.clock));
+    let health = Health::default();
     // Without a condition, the admin port would report "ready" before the session has begun.
     health.set_ready("session", false, "starting");
     let shutdown = Shutdown::new(health.clone());

@@ -410,7 +410,7 @@ mod tests {
         let (_, reply) = consensus.commit(&append, Bytes::new()).await.unwrap();
         assert_eq!(reply, Reply::Kept);
         let clock = SystemClock::shared();
-        let shutdown = Shutdown::new(Health::new(clock.clone()));
+        let shutdown = Shutdown::new(Health::default());
         Leases::new(consensus, clock, shutdown)
     }
 

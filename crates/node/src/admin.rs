@@ -162,11 +162,10 @@ mod tests {
     use tokio::net::TcpStream;
 
     use super::*;
-    use crate::clock::SystemClock;
     use crate::net::{Net, TcpNet};
 
     async fn start(header_timeout: Duration) -> (Health, SocketAddr) {
-        let health = Health::new(SystemClock::shared());
+        let health = Health::default();
         let admin = AdminServer {
             health: health.clone(),
             metrics: Metrics::new("worker"),
@@ -214,7 +213,7 @@ mod tests {
 
     #[tokio::test]
     async fn shutdown_ends_the_server() {
-        let health = Health::new(SystemClock::shared());
+        let health = Health::default();
         let shutdown = Shutdown::new(health.clone());
         let listener = TcpNet.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let metrics = Metrics::new("worker");

@@ -10,13 +10,12 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use tokio::sync::watch;
 
-use crate::clock::SharedClock;
 use crate::disk::{DiskBudget, DiskSpace};
 
-/// The node's readiness conditions and liveness state. Clones share the same state.
-#[derive(Debug, Clone)]
+/// The node's readiness conditions and liveness state. Clones share the same state. By default
+/// it has no conditions, so the node is ready and alive.
+#[derive(Debug, Clone, Default)]
 pub struct Health {
-    clock: SharedClock,
     state: Arc<Mutex<HealthState>>,
     /// The first failure: the component's name and the reason.
     failure: Arc<watch::Sender<Option<String>>>,
@@ -25,7 +24,6 @@ pub struct Health {
 #[derive(Debug, Default)]
 struct HealthState {
     conditions: BTreeMap<String, Condition>,
-    watchdogs: BTreeMap<String, WatchdogState>,
     failures: BTreeMap<String, String>,
     disk: Option<DiskBudget>,
 }
@@ -37,12 +35,6 @@ pub struct Condition {
     pub ready: bool,
     /// The reason, for the operator.
     pub reason: String,
-}
-
-#[derive(Debug)]
-struct WatchdogState {
-    last_beat_ms: u64,
-    limit_ms: u64,
 }
 
 /// The response to a probe.
@@ -57,24 +49,7 @@ pub struct HealthReport {
     pub warnings: BTreeMap<&'static str, String>,
 }
 
-/// The heartbeat of one critical task. Dropping the watchdog stops the monitoring, because a task
-/// that exits on purpose has not failed.
-#[derive(Debug)]
-pub struct Watchdog {
-    health: Health,
-    name: String,
-}
-
 impl Health {
-    /// Returns a health state without conditions: ready and alive.
-    pub fn new(clock: SharedClock) -> Self {
-        Self {
-            clock,
-            state: Arc::default(),
-            failure: Arc::default(),
-        }
-    }
-
     fn state(&self) -> MutexGuard<'_, HealthState> {
         self.state.lock()
     }
@@ -116,22 +91,6 @@ impl Health {
             .unwrap_or_default()
     }
 
-    /// Watches a task that promises to call [`Watchdog::beat`] at least every `limit_ms`.
-    pub fn watchdog(&self, name: &str, limit_ms: u64) -> Watchdog {
-        let last_beat_ms = self.clock.monotonic_ms();
-        self.state().watchdogs.insert(
-            name.to_owned(),
-            WatchdogState {
-                last_beat_ms,
-                limit_ms,
-            },
-        );
-        Watchdog {
-            health: self.clone(),
-            name: name.to_owned(),
-        }
-    }
-
     /// Returns the response to `/readyz`: every condition holds and the process is alive.
     pub fn readiness(&self) -> HealthReport {
         let mut report = self.liveness();
@@ -159,24 +118,10 @@ impl Health {
         report
     }
 
-    /// Returns the response to `/healthz`: no failure and no late watchdog.
+    /// Returns the response to `/healthz`: the process is alive until a component fails.
     pub fn liveness(&self) -> HealthReport {
-        let now_ms = self.clock.monotonic_ms();
         let state = self.state();
         let mut conditions = BTreeMap::new();
-        for (name, watchdog) in &state.watchdogs {
-            let age_ms = now_ms.saturating_sub(watchdog.last_beat_ms);
-            let ready = age_ms <= watchdog.limit_ms;
-            let reason = if ready {
-                "alive".to_owned()
-            } else {
-                format!(
-                    "no heartbeat for {age_ms} ms, limit {} ms",
-                    watchdog.limit_ms
-                )
-            };
-            conditions.insert(name.clone(), Condition { ready, reason });
-        }
         for (name, reason) in &state.failures {
             let reason = reason.clone();
             let ready = false;
@@ -190,37 +135,15 @@ impl Health {
     }
 }
 
-impl Watchdog {
-    /// Records a heartbeat of the task.
-    pub fn beat(&self) {
-        let now_ms = self.health.clock.monotonic_ms();
-        if let Some(watchdog) = self.health.state().watchdogs.get_mut(&self.name) {
-            watchdog.last_beat_ms = now_ms;
-        }
-    }
-}
-
-impl Drop for Watchdog {
-    fn drop(&mut self) {
-        self.health.state().watchdogs.remove(&self.name);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
 
     use super::*;
-    use crate::clock::ManualClock;
-
-    fn health() -> (Arc<ManualClock>, Health) {
-        let clock = Arc::new(ManualClock::new(0));
-        (clock.clone(), Health::new(clock))
-    }
 
     #[test]
     fn ready_only_when_every_condition_holds() {
-        let (_, health) = health();
+        let health = Health::default();
         assert!(health.readiness().ok);
         health.set_ready("catalog", false, "not yet received");
         health.set_ready("listener", true, "bound");
@@ -233,24 +156,8 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_does_not_beat_is_dead_until_it_does() {
-        let (clock, health) = health();
-        let watchdog = health.watchdog("raft", 100);
-        clock.advance_ms(100);
-        assert!(health.liveness().ok);
-        clock.advance_ms(1);
-        assert!(!health.liveness().ok);
-        assert!(!health.readiness().ok);
-        watchdog.beat();
-        assert!(health.liveness().ok);
-        clock.advance_ms(1000);
-        drop(watchdog);
-        assert!(health.liveness().ok);
-    }
-
-    #[test]
     fn a_failure_stays() {
-        let (_, health) = health();
+        let health = Health::default();
         health.fail("task", "panicked");
         assert_eq!(health.liveness().conditions["task"].reason, "panicked");
         assert!(!health.liveness().ok);
@@ -261,7 +168,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_first_failure_is_reported_to_the_process() {
-        let (_, health) = health();
+        let health = Health::default();
         health.set_ready("catalog", false, "not yet received");
         assert!(health.failed().now_or_never().is_none());
         health.fail("grpc", "task panicked");

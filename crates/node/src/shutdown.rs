@@ -176,12 +176,11 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::SystemClock;
 
     const LONG: Duration = Duration::from_secs(10);
 
     fn shutdown() -> (Health, Shutdown) {
-        let health = Health::new(SystemClock::shared());
+        let health = Health::default();
         (health.clone(), Shutdown::new(health))
     }
 

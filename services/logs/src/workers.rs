@@ -537,7 +537,7 @@ mod tests {
     async fn a_gateway_that_knows_no_workers_yet_does_not_say_that_there_are_no_logs() {
         let node_env = NodeEnv::system();
         let dialer = Dialer::new(node_env.net.clone(), ClusterIdentity::unknown());
-        let health = Health::new(node_env.clock.clone());
+        let health = Health::default();
         let routing = Routing::new(RoutingConfig {
             node_id: NodeId(9),
             region: "us-east-1".into(),

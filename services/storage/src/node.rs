@@ -105,7 +105,7 @@ pub async fn start(
         options.node_id,
         &node_env.clock,
     )?;
-    let health = Health::new(node_env.clock.clone());
+    let health = Health::default();
     health.set_ready("storage", false, "opening the databases");
     let (shutdown, metrics) = (Shutdown::new(health.clone()), Metrics::new("storage"));
     tls.register(&metrics);

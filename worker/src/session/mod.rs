@@ -500,7 +500,7 @@ mod tests {
 
     fn search(worker: &Worker) -> LeaderSearch {
         let node_env = NodeEnv::system();
-        let health = Health::new(Arc::clone(&node_env.clock));
+        let health = Health::default();
         let (options, identity) = (ChannelOptions::default(), ClusterIdentity::unknown());
         LeaderSearch {
             engine: Arc::clone(&worker.engine),

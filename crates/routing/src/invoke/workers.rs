@@ -213,7 +213,7 @@ mod tests {
     }
 
     fn invoker_with(node_env: NodeEnv) -> Arc<Invoker> {
-        let health = Health::new(Arc::clone(&node_env.clock));
+        let health = Health::default();
         let dialer = Dialer::new(Arc::clone(&node_env.net), ClusterIdentity::unknown());
         let timeout = Duration::from_secs(1);
         let controllers = ControllerClient::new(&[], &dialer, &node_env, timeout).unwrap();
