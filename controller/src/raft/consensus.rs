@@ -298,12 +298,6 @@ impl<M: Machine> Consensus<M> {
         self.inner.signals.snapshots.borrow().bytes
     }
 
-    /// Returns the number of entries applied since the newest snapshot.
-    pub fn since_snapshot(&self) -> u64 {
-        let newest = self.inner.signals.snapshots.borrow().newest;
-        self.applied_index().saturating_sub(newest.unwrap_or(0))
-    }
-
     /// Returns this node's id.
     pub fn node_id(&self) -> u64 {
         self.inner.peers.node_id

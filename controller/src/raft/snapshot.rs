@@ -59,8 +59,6 @@ impl SnapshotError {
 /// A summary of the snapshots that are currently on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct StoredSnapshots {
-    /// The index of the newest snapshot.
-    pub(super) newest: Option<u64>,
     /// The size of the serialized state in the newest snapshot, bytes.
     pub(super) bytes: u64,
     /// The index of the second newest snapshot, which can replace a damaged newest one if the log
@@ -144,7 +142,6 @@ impl SnapshotStore {
         let newest = last.map(|last| last.index);
         self.durable.send_replace(newest);
         self.retained.send_replace(StoredSnapshots {
-            newest,
             bytes: found.as_ref().map_or(0, |(_, body)| body.len() as u64),
             fallback: None,
         });
@@ -200,7 +197,6 @@ impl SnapshotStore {
             if before < index {
                 retained.fallback = before;
             }
-            retained.newest = index;
             retained.bytes = body.len() as u64;
         });
         for old in self
@@ -303,7 +299,6 @@ mod tests {
         // Saving a snapshot that is older than the newest one has no effect.
         snapshots.save(&meta(50), b"late").unwrap();
         let retained = StoredSnapshots {
-            newest: Some(110),
             bytes: 100,
             fallback: Some(10),
         };

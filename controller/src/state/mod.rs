@@ -35,7 +35,7 @@ use functions::{Functions, RevisionStamp};
 use grants::Grants;
 use hearth_core::error::{Error, Result};
 use hearth_core::function::{CodeRef, Function};
-use hearth_core::ids::{AccountId, Digest, GrantSequence, NodeId, PoolKey};
+use hearth_core::ids::{AccountId, Digest, GrantSequence, NodeId};
 use hearth_core::layer;
 use hearth_core::name::FunctionName;
 use hearth_core::permits::GrantChange;
@@ -541,11 +541,5 @@ impl State {
         codes
             .chain(documents.map(|blob| (blob.digest, blob.size_bytes)))
             .collect()
-    }
-
-    /// Returns the concurrency pool from which a function's invocations take their permits, or
-    /// `None` for an unknown function.
-    pub fn pool_of(&self, account: &AccountId, name: &FunctionName) -> Option<PoolKey> {
-        self.functions.function(account, name).map(Function::pool)
     }
 }

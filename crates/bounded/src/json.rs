@@ -79,12 +79,6 @@ pub fn from_prefix(text: &str) -> Option<Value> {
     documents.next()?.ok()
 }
 
-/// Whether the parsed form of a text would exceed [`memory_limit`].
-#[must_use]
-pub fn is_too_large(text: &[u8]) -> bool {
-    check(text, 0).is_err()
-}
-
 fn check(text: &[u8], extra_bytes: usize) -> Result<(), Error> {
     let limit = memory_limit(text.len()).saturating_add(extra_bytes);
     if text.len() > UNSCANNED_MAX_BYTES && scan(text, limit) > limit {

@@ -147,15 +147,10 @@ pub const IAM_TRUST_MAX_CHARS: usize = 4_096;
 pub const SESSION_POLICY_MAX_CHARS: usize = 2_048;
 /// A role's default maximum session duration, in seconds.
 pub const SESSION_DEFAULT_S: u32 = 3_600;
-/// Shortest session, seconds.
-pub const SESSION_MIN_S: u32 = 900;
 /// Longest session, seconds.
 pub const SESSION_MAX_S: u32 = 43_200;
 /// Default page size of IAM's list operations.
 pub const IAM_LIST_DEFAULT: usize = 100;
-/// Largest request to IAM or STS, bytes. Hearth's own limit: three times the largest document,
-/// since form encoding may triple it.
-pub const QUERY_REQUEST_MAX_BYTES: usize = 1 << 20;
 /// Concurrent executions of an account, unless the operator sets another number.
 pub const ACCOUNT_CONCURRENCY_DEFAULT: u32 = 1_000;
 /// The minimum number of an account's concurrent executions that must stay unreserved.
@@ -191,12 +186,6 @@ pub const LIST_DEFAULT: usize = 50;
 /// Hearth's own. It equals the default concurrency limit of an account, so that a burst can wait
 /// for its cold starts while a larger flood is rejected.
 pub const QUEUE_PER_FUNCTION: usize = 1_000;
-/// The maximum number of requests that may wait in one gateway, across all functions. This limit is
-/// Hearth's own, and protects the gateway's memory, since a payload can have 6 MB.
-pub const QUEUE_PER_GATEWAY: usize = 10_000;
-/// The maximum total size of the payloads that one gateway holds in memory, in bytes. This limit is
-/// Hearth's own.
-pub const PAYLOAD_BYTES_PER_GATEWAY: usize = 1 << 30;
 /// The maximum payload of one frame between a gateway and a worker, in bytes. This limit is
 /// Hearth's own. Large payloads are split into frames so that a 6 MB payload never delays small
 /// ones for long.

@@ -11,17 +11,12 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
-use tracing::{error, info, warn};
+use tracing::error;
 
 use crate::health::Health;
-
-/// The exit code of a process that a second signal terminated. Shells use the same number for
-/// SIGINT.
-const EXIT_INTERRUPTED: i32 = 130;
 
 /// The coordinator of a process's graceful shutdown. It owns the tasks, signals them to stop and
 /// waits for them. Clones share the same state.
@@ -76,11 +71,6 @@ impl Shutdown {
         self.token.cancel();
     }
 
-    /// Whether the shutdown has started.
-    pub fn is_started(&self) -> bool {
-        self.token.is_cancelled()
-    }
-
     /// Waits until the shutdown starts.
     pub async fn cancelled(&self) {
         self.token.cancelled().await;
@@ -119,32 +109,6 @@ impl Shutdown {
             id,
             _token: self.tracker.token(),
         }
-    }
-
-    /// Starts the shutdown on SIGINT or SIGTERM. A second signal terminates the process
-    /// immediately.
-    pub fn on_signals(&self) -> std::io::Result<()> {
-        let mut interrupt = signal(SignalKind::interrupt())?;
-        let mut terminate = signal(SignalKind::terminate())?;
-        let shutdown = self.clone();
-        // The shutdown does not wait for this task, because it must live as long as the process and
-        // holds no resources.
-        tokio::spawn(async move {
-            for count in 0_u8.. {
-                tokio::select! {
-                    _ = interrupt.recv() => {}
-                    _ = terminate.recv() => {}
-                }
-                if count > 0 {
-                    warn!("received a second signal; this node exits at once");
-                    crate::telemetry::flush_log();
-                    std::process::exit(EXIT_INTERRUPTED);
-                }
-                info!("this node shuts down; a second signal stops it at once");
-                shutdown.start();
-            }
-        });
-        Ok(())
     }
 
     /// Waits for the shutdown to start, however long that takes, and then for every task to finish.
@@ -220,15 +184,5 @@ mod tests {
         assert!(!report.ok);
         assert_eq!(report.conditions["bad"].reason, "task panicked: on purpose");
         assert_eq!(shutdown.failed().await, "bad: task panicked: on purpose");
-    }
-
-    #[tokio::test]
-    async fn sigterm_starts_the_end() {
-        let (_, shutdown) = shutdown();
-        shutdown.on_signals().unwrap();
-        nix::sys::signal::raise(nix::sys::signal::Signal::SIGTERM).unwrap();
-        tokio::time::timeout(LONG, shutdown.cancelled())
-            .await
-            .unwrap();
     }
 }

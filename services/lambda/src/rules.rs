@@ -2,7 +2,6 @@
 //! `InvalidParameterValueException` with AWS's message. Rules that depend on a limit of the
 //! installation or on a function's state are in the handlers.
 
-use hearth_aws_protocol::model::Operation;
 use hearth_aws_protocol::protocol::rest_json::jackson;
 use hearth_aws_protocol::shape::ShapeKind;
 use hearth_aws_protocol::validate::Violation;
@@ -164,14 +163,6 @@ pub fn check_environment_size(
          variables you have provided exceeded the {}KB limit. String measured: {json}",
             limit_bytes / 1024
         ),
-    ))
-}
-
-/// Returns the error for a request with a body that is larger than the operation accepts.
-pub fn request_too_large(operation: &Operation, limit_bytes: u64) -> ApiError {
-    ApiError::request_entity_too_large(format!(
-        "Request must be smaller than {limit_bytes} bytes for the {} operation",
-        operation.name
     ))
 }
 

@@ -83,7 +83,6 @@ pub struct FakeProcesses {
 /// The worker's commands to the processes of a fake sandbox.
 #[derive(Debug, Default, Clone, Copy)]
 struct ProcessCommands {
-    start_runtime: bool,
     terminate: bool,
     kill_runtime: bool,
 }
@@ -93,12 +92,6 @@ impl FakeProcesses {
     pub async fn report(&self, event: ProcessEvent) {
         // Harmless: An error means that the worker has exited.
         let _ = self.events.send(event).await;
-    }
-
-    /// Waits until the runtime can start.
-    pub async fn runtime_start(&mut self) {
-        // Harmless: An error means that the worker has dropped the sandbox.
-        let _ = self.orders.wait_for(|orders| orders.start_runtime).await;
     }
 
     /// Waits for SIGTERM to the runtime.
@@ -379,8 +372,6 @@ impl ProcessControl for FakeSupervisor {
     }
 
     fn start_runtime(&self) -> io::Result<()> {
-        self.orders
-            .send_modify(|orders| orders.start_runtime = true);
         Ok(())
     }
 

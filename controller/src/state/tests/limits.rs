@@ -14,7 +14,8 @@ fn pools_follow_reservations() {
     assert_eq!(state.grants.table().limit(&pool(None)), Some(700));
     assert_eq!(state.grants.table().limit(&pool(Some("f"))), Some(300));
     assert_eq!(state.account(&account()).unreserved, 700);
-    assert_eq!(state.pool_of(&account(), &name("f")), Some(pool(Some("f"))));
+    let reserved = state.functions.function(&account(), &name("f")).unwrap();
+    assert_eq!(reserved.pool(), pool(Some("f")));
 
     function(state.apply(5, &reserve("f", None)));
     assert_eq!(state.grants.table().limit(&pool(None)), Some(1_000));

@@ -5,7 +5,6 @@
 //! Signed certificates are checked in `verify.rs`.
 
 use std::fmt;
-use std::path::Path;
 use std::time::Duration;
 
 use rcgen::{
@@ -115,13 +114,6 @@ impl CertificateAuthority {
             certificate,
             issuer,
         })
-    }
-
-    /// Reads the CA from files.
-    pub fn load(ca: &Path, key: &Path) -> Result<Self, AuthorityError> {
-        let bundle = CaBundle::load(ca).map_err(AuthorityError::Read)?;
-        let key = KeyPem::load(key).map_err(AuthorityError::Read)?;
-        Self::from_bundle(&bundle, &key)
     }
 
     /// Returns the CA's certificate.

@@ -172,14 +172,6 @@ impl Pattern {
             PatternKind::Fields(fields) => fields.extract(line, references),
         }
     }
-
-    /// Whether the pattern matches every line, so that no line need be checked.
-    pub fn matches_everything(&self) -> bool {
-        match &self.0 {
-            PatternKind::Terms(terms) => terms.is_everything(),
-            PatternKind::Json(_) | PatternKind::Fields(_) => false,
-        }
-    }
 }
 
 /// Returns the text between the delimiters `open` and `close`. Returns `None` if the text does not
@@ -292,21 +284,6 @@ mod tests {
         assert!(is(r#""level\":\"error""#, r#"{"level":"error"}"#));
         assert!(is(r#""a\\b""#, r"a\b"));
         assert!(is(r#""a\d""#, r"a\d"));
-    }
-
-    #[test]
-    fn a_pattern_of_everything_says_so() {
-        for (pattern, expected) in [
-            ("", true),
-            ("\" \"", true),
-            ("  ", true),
-            ("a", false),
-            ("-a", false),
-            ("[]", false),
-        ] {
-            let pattern = Pattern::parse(pattern).unwrap();
-            assert_eq!(pattern.matches_everything(), expected, "{pattern:?}");
-        }
     }
 
     #[test]

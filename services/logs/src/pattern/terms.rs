@@ -58,11 +58,6 @@ impl TermsPattern {
             && !self.none.iter().any(has)
             && (self.any.is_empty() || self.any.iter().any(has))
     }
-
-    pub(super) fn is_everything(&self) -> bool {
-        let is_blank = |term: &Term| matches!(term, Term::Phrase(phrase) if phrase.is_empty());
-        self.none.is_empty() && self.any.is_empty() && self.all.iter().all(is_blank)
-    }
 }
 
 /// Reads a term. "Enclose exact phrases and terms that include non-alphanumeric characters in
