@@ -17,8 +17,6 @@ pub fn grpc_code(code: ErrorCode) -> Code {
         ErrorCode::Internal => Code::Internal,
         ErrorCode::InvalidCodeSignature
         | ErrorCode::InvalidParameterValue
-        | ErrorCode::InvalidRequestContent
-        | ErrorCode::InvalidZipFile
         | ErrorCode::MalformedPolicy
         | ErrorCode::PolicyTooLong
         | ErrorCode::RequestTooLarge => Code::InvalidArgument,

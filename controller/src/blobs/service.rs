@@ -134,17 +134,6 @@ impl BlobPeer for BlobPeerService {
         let present = present.map_err(|error| status(&error))?;
         Ok(Response::new(pb::HasBlobReply { present }))
     }
-
-    async fn delete_blob(
-        &self,
-        request: Request<pb::DeleteBlobRequest>,
-    ) -> Result<Response<pb::DeleteBlobReply>, Status> {
-        let message = request.into_inner();
-        let digest = self.check(&message.cluster_id, &message.sha256)?;
-        let deleted = self.local.delete(digest).await;
-        deleted.map_err(|error| status(&error))?;
-        Ok(Response::new(pb::DeleteBlobReply {}))
-    }
 }
 
 /// Returns the content chunks that follow the start message of an upload. An incomplete upload ends

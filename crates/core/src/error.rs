@@ -26,10 +26,6 @@ pub enum ErrorCode {
     InvalidCodeSignature,
     /// A parameter has the right form but a wrong value. Nothing happened.
     InvalidParameterValue,
-    /// The payload is not JSON. Nothing happened.
-    InvalidRequestContent,
-    /// The archive cannot be read. Nothing happened.
-    InvalidZipFile,
     /// The account has reached a limit, or a document is too large. Nothing happened.
     LimitExceeded,
     /// A policy is not valid. Nothing happened.

@@ -26,8 +26,6 @@ pub fn query_error(error: Error) -> ApiError {
         | ErrorCode::CodeVerificationFailed
         | ErrorCode::Internal
         | ErrorCode::InvalidCodeSignature
-        | ErrorCode::InvalidRequestContent
-        | ErrorCode::InvalidZipFile
         | ErrorCode::PolicyTooLong
         | ErrorCode::PreconditionFailed
         | ErrorCode::ResourceConflict

@@ -53,8 +53,7 @@ pub fn api_error(error: Error) -> ApiError {
             let error = ApiError::new(codes::INVALID_PARAMETER_VALUE, message);
             if untyped { error.without_type() } else { error }
         }
-        ErrorCode::InvalidRequestContent => ApiError::new(codes::INVALID_REQUEST_CONTENT, message),
-        ErrorCode::InvalidZipFile | ErrorCode::LimitExceeded | ErrorCode::MalformedPolicy => {
+        ErrorCode::LimitExceeded | ErrorCode::MalformedPolicy => {
             ApiError::new(codes::INVALID_PARAMETER_VALUE, message)
         }
         ErrorCode::NotFound => ApiError::new(codes::RESOURCE_NOT_FOUND, message),

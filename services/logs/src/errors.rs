@@ -28,8 +28,6 @@ pub(super) fn from_core(error: impl Into<Error>) -> ApiError {
         | ErrorCode::DeleteConflict
         | ErrorCode::Internal
         | ErrorCode::InvalidCodeSignature
-        | ErrorCode::InvalidRequestContent
-        | ErrorCode::InvalidZipFile
         | ErrorCode::MalformedPolicy
         | ErrorCode::PolicyTooLong
         | ErrorCode::PreconditionFailed

@@ -194,13 +194,6 @@ impl BlobPeer for FakeController {
     ) -> Result<Response<pb::HasBlobReply>, Status> {
         Err(Status::unimplemented(""))
     }
-
-    async fn delete_blob(
-        &self,
-        _: Request<pb::DeleteBlobRequest>,
-    ) -> Result<Response<pb::DeleteBlobReply>, Status> {
-        Err(Status::unimplemented(""))
-    }
 }
 
 async fn serve(played: FakeController) -> String {
