@@ -31,35 +31,41 @@ pub struct NewEvent {
 
 /// An event that this gateway must run.
 #[derive(Clone, Debug)]
-pub(crate) struct LeasedEvent {
-    pub(crate) lease: LeaseId,
-    pub(crate) entry: Event,
-    pub(crate) payload: Bytes,
+pub struct LeasedEvent {
+    /// The lease with which the event is settled.
+    pub lease: LeaseId,
+    /// The event, with its function and its attempts.
+    pub entry: Event,
+    /// The JSON payload that the function receives.
+    pub payload: Bytes,
 }
 
 /// The response to a [`LeaseQuery`].
 #[derive(Debug, Default)]
-pub(crate) struct LeasedEvents {
-    pub(crate) events: Vec<LeasedEvent>,
+pub struct LeasedEvents {
+    /// The leased events.
+    pub events: Vec<LeasedEvent>,
     /// The target of each event that was dropped because it cannot be read.
-    pub(crate) dropped: Vec<Target>,
+    pub dropped: Vec<Target>,
 }
 
 /// A dispatcher's request for events.
 #[derive(Clone, Debug)]
-pub(crate) struct LeaseQuery {
+pub struct LeaseQuery {
     /// The maximum number of events.
-    pub(crate) count: u32,
-    pub(crate) lease: Duration,
-    pub(crate) wait: Duration,
+    pub count: u32,
+    /// The duration of each lease.
+    pub lease: Duration,
+    /// The longest wait for the first event.
+    pub wait: Duration,
     /// The functions whose events should be skipped.
-    pub(crate) skip: BTreeSet<FunctionKey>,
+    pub skip: BTreeSet<FunctionKey>,
 }
 
 /// The message log as seen by code that appends events. `Unavailable` is returned only after the
 /// log's own deadline has passed, so a caller can retry immediately without a pause.
 #[async_trait]
-pub(crate) trait EventLog: Debug + Send + Sync {
+pub trait EventLog: Debug + Send + Sync {
     /// Stores an event, once for each request id. When this returns, the event survives the loss of
     /// any machine.
     async fn append(&self, event: NewEvent) -> Result<()>;
@@ -67,7 +73,7 @@ pub(crate) trait EventLog: Debug + Send + Sync {
 
 /// One group of the log, for dispatchers. `Unavailable` has the same meaning as for [`EventLog`].
 #[async_trait]
-pub(crate) trait EventGroup: Debug + Send + Sync {
+pub trait EventGroup: Debug + Send + Sync {
     /// Leases due events and counts the attempt of each. No other dispatcher gets these events for
     /// `want.lease`. Waits up to `want.wait` for the first event.
     async fn lease(&self, want: LeaseQuery) -> Result<LeasedEvents>;
@@ -83,7 +89,8 @@ struct LogGroup {
     number: u32,
 }
 
-pub(crate) async fn groups(log: &MessageLog) -> Result<Vec<Arc<dyn EventGroup>>> {
+/// Returns all groups of the log.
+pub async fn groups(log: &MessageLog) -> Result<Vec<Arc<dyn EventGroup>>> {
     let group = |number| -> Arc<dyn EventGroup> {
         let log = log.clone();
         Arc::new(LogGroup { log, number })

@@ -14,12 +14,10 @@
 mod account_shares;
 mod adaptive_limit;
 mod attempt;
-#[cfg(test)]
-mod contract;
 mod dispatch;
 pub mod document;
 mod identity_tokens;
-mod log;
+pub mod log;
 mod log_time;
 mod metrics;
 mod notify;

@@ -410,13 +410,21 @@ fn service_of(arn: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::events::contract::event;
     use crate::events::settle::tests::UnavailableLog;
 
     #[tokio::test]
     async fn a_record_for_a_function_waits_for_a_log_that_is_away() {
         let log = UnavailableLog::for_questions(30);
-        let appended = append(&*log, event("f", "r")).await;
+        let event = NewEvent {
+            request_id: "r".to_owned(),
+            function: hearth_core::events::FunctionKey {
+                account: "123456789012".parse().unwrap(),
+                function: "f".parse().unwrap(),
+            },
+            details: hearth_core::events::EventDetails::default(),
+            payload: Bytes::new(),
+        };
+        let appended = append(&*log, event).await;
         assert_eq!((appended, log.remaining_failures()), (Ok(()), 0));
     }
 
