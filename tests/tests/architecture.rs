@@ -214,6 +214,22 @@ mod architecture {
         }
     }
 
+    #[test]
+    fn tests_of_services_and_libraries_do_not_depend_on_roles() {
+        let is_below_roles =
+            |dir: &String| dir.starts_with("services/") || dir.starts_with("crates/");
+        for dir in crates()
+            .into_iter()
+            .map(|(dir, _)| dir)
+            .filter(is_below_roles)
+        {
+            let manifest = std::fs::read_to_string(root().join(&dir).join("Cargo.toml")).unwrap();
+            for role in ["hearth-controller", "hearth-gateway", "hearth-worker"] {
+                assert!(!manifest.contains(role), "{dir} depends on {role}");
+            }
+        }
+    }
+
     /// Dependencies point only downwards through the layers: the CLI, the roles, the services, the
     /// libraries.
     #[test]

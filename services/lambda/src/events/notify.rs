@@ -417,11 +417,11 @@ mod tests {
         let log = UnavailableLog::for_questions(30);
         let event = NewEvent {
             request_id: "r".to_owned(),
-            function: hearth_core::events::FunctionKey {
+            function: FunctionKey {
                 account: "123456789012".parse().unwrap(),
                 function: "f".parse().unwrap(),
             },
-            details: hearth_core::events::EventDetails::default(),
+            details: EventDetails::default(),
             payload: Bytes::new(),
         };
         let appended = append(&*log, event).await;
