@@ -486,7 +486,6 @@ impl Invoker {
             id: 0,
             version: Some((&queue.key).into()),
             request_id: call.request_id.clone(),
-            deadline_ms: budget_ms,
             trace_id: call.trace_id.clone(),
             traceparent: call.traceparent.clone(),
             client_context: call.client_context.clone(),

@@ -301,7 +301,6 @@ impl Fixture {
                     id,
                     version: Some((&self.key).into()),
                     request_id: format!("r{id}"),
-                    deadline_ms: 10_000,
                     log_tail: true,
                     invoked_arn: "arn".into(),
                     trace_id: "Root=1".into(),

@@ -61,7 +61,6 @@ async fn call_only(f: &mut Fixture, id: u64, event: &[u8]) {
         id,
         version: Some((&f.key).into()),
         request_id: format!("r{id}"),
-        deadline_ms: 10_000,
         payload: bytes::Bytes::copy_from_slice(event),
         last: true,
         ..pb::Invoke::default()
