@@ -28,9 +28,9 @@ pub(crate) struct StoredText {
 }
 
 /// A chunk of a stored text. Its document is named `UNIQUE/DIGEST/NUMBER`. The chunk is in the
-/// document's secret part, except in older documents, which have it in the body.
+/// document's secret part, and the body is empty.
 #[derive(Debug, Serialize, Deserialize)]
-struct TextChunk(String);
+struct TextChunk {}
 
 impl DocumentType for TextChunk {
     const KIND: &'static str = "cloudformation/text";
@@ -56,7 +56,7 @@ impl StoredText {
             let mut plan = cx.plan();
             plan.write(NewDocument {
                 name: &format!("{unique}/{digest}/{parts}"),
-                value: &TextChunk(String::new()),
+                value: &TextChunk {},
                 tags: &Default::default(),
                 secret: Some(&String::from_utf8_lossy(part)),
             })?;
@@ -75,9 +75,9 @@ impl StoredText {
         for number in 0..self.parts {
             let name = format!("{unique}/{}/{number}", self.digest);
             let part = cx.get::<TextChunk>(&name).await?;
-            let part =
-                part.ok_or_else(|| Error::internal_failure("A part of a template is missing."))?;
-            packed += part.secret.as_ref().unwrap_or(&part.value.0);
+            packed += &part
+                .and_then(|part| part.secret)
+                .ok_or_else(|| Error::internal_failure("A part of a template is missing."))?;
         }
         if packed.is_empty() {
             return Ok(packed);
