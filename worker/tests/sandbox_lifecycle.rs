@@ -483,7 +483,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_host_without_root_is_diagnosed() {
-        let found = hearth_worker::sandbox::native::diagnose_host(&unique("diagnose"), false);
+        let found = hearth_worker::sandbox::native::diagnose_host(&unique("diagnose"));
         let is_root = nix::unistd::geteuid().is_root();
         assert_eq!(found.is_empty(), is_root, "{found:?}");
     }

@@ -64,7 +64,7 @@ pub(super) async fn check(
 }
 
 fn check_sandboxes(report: &mut Report) {
-    for diagnosis in diagnose_host("doctor", false) {
+    for diagnosis in diagnose_host("doctor") {
         let fix = "use Linux 5.12 or later with cgroups, user namespaces, seccomp and Landlock (docs/operate/sandboxes.md)";
         if diagnosis.fatal {
             report.fail("sandboxes", diagnosis.message, fix);

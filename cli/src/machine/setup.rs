@@ -60,7 +60,7 @@ pub(super) fn check_machine(roles: &[NodeRole]) -> anyhow::Result<()> {
         host::check_space(&data_path(*role), host::DISK_MIN_BYTES)?;
     }
     if roles.contains(&NodeRole::Worker) {
-        for diagnosis in diagnose_host("preflight", false) {
+        for diagnosis in diagnose_host("preflight") {
             let message = diagnosis.message;
             ensure!(!diagnosis.fatal, "functions cannot run here: {message}");
             println!("  warning: {message}");

@@ -61,8 +61,6 @@ pub struct Invocation {
     pub target: AccountFunction,
     /// The time of the request.
     pub began_ms: u64,
-    /// The time of the response.
-    pub completed_ms: Option<u64>,
     /// The number of times that the invocation's event entered a sandbox.
     pub runs: u32,
     /// The outcome of the invocation.

@@ -50,7 +50,6 @@ mod tests {
             function: ("a".into(), "f".into()),
             target: ("a".into(), "f".into()),
             began_ms: 100,
-            completed_ms: None,
             runs,
             ending,
         };

@@ -280,7 +280,6 @@ impl Users {
                 key
             },
             began_ms: now_ms(),
-            completed_ms: None,
             runs: 0,
             ending: None,
         };
@@ -289,7 +288,7 @@ impl Users {
         if function.is_aliased {
             path.push_str(&format!("?Qualifier={ALIAS}"));
         }
-        let body = serde_json::to_value(&event).unwrap_or_default();
+        let body = serde_json::to_value(&event).expect("an event is JSON");
         let response = client::call(gateway, function.account, "POST", &path, &body).await;
         let ending = self.ending(nonce, response);
         let has_run = matches!(ending, InvocationOutcome::Ran { .. });
@@ -326,7 +325,6 @@ impl Users {
         let Some(invocation) = seen.invocations.get_mut(&nonce) else {
             return;
         };
-        invocation.completed_ms = Some(at);
         invocation.ending = Some(ending);
         let invocation = invocation.clone();
         invariants::a_2xx_ran_a_configuration_that_was_serving_during_the_call::on_end(

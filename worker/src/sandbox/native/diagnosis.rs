@@ -61,9 +61,9 @@ pub(super) fn diagnose(no_cgroups: Option<&str>, allow_no_cgroups: bool) -> Vec<
 /// Inspects a host on which no driver was opened yet. This tries to create the worker's cgroup
 /// directories, and removes them.
 #[must_use]
-pub fn diagnose_host(worker_id: &str, allow_no_cgroups: bool) -> Vec<Diagnosis> {
+pub fn diagnose_host(worker_id: &str) -> Vec<Diagnosis> {
     let hierarchy = cgroup::detect(worker_id).map(|hierarchy| hierarchy.retire());
-    diagnose(hierarchy.err().as_deref(), allow_no_cgroups)
+    diagnose(hierarchy.err().as_deref(), false)
 }
 
 fn kernel_version(release: &str) -> Option<(u32, u32)> {
