@@ -34,6 +34,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out.join("hearth_v1.bin"), public.encode_to_vec())?;
     tonic_prost_build::configure()
         .bytes(".")
+        // A fake service in a test implements only the methods that it needs. A real service denies
+        // `clippy::missing_trait_methods`, so that it cannot leave one out.
+        .generate_default_stubs(true)
         .boxed(".hearth.internal.v1.Response.report")
         .compile_fds(descriptors)?;
     Ok(())

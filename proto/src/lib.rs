@@ -6,6 +6,9 @@ mod compatibility;
 pub mod convert;
 pub mod status;
 
+/// The messages that a streaming method returns.
+pub type ResponseStream<T> = tonic::codegen::BoxStream<T>;
+
 /// The public gRPC API.
 pub mod v1 {
     #![allow(

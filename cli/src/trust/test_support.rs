@@ -37,32 +37,11 @@ impl Trust for FixedResponseService {
         }))
     }
 
-    async fn enroll(
-        &self,
-        _request: Request<pb::EnrollRequest>,
-    ) -> Result<Response<pb::EnrollReply>, Status> {
-        Err(Status::unimplemented("machines cannot join here"))
-    }
-
-    async fn renew(
-        &self,
-        _: Request<pb::RenewRequest>,
-    ) -> Result<Response<pb::CertificateReply>, Status> {
-        Err(Status::unimplemented("renew"))
-    }
-
     async fn bundle(
         &self,
         _: Request<pb::BundleRequest>,
     ) -> Result<Response<pb::BundleReply>, Status> {
         Ok(Response::new(self.reply.clone()))
-    }
-
-    async fn create_token(
-        &self,
-        _: Request<pb::CreateTokenRequest>,
-    ) -> Result<Response<pb::CreateTokenReply>, Status> {
-        Err(Status::unimplemented("create_token"))
     }
 }
 

@@ -307,6 +307,7 @@ impl AdminService {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl ClusterAdmin for AdminService {
     async fn add_controller(

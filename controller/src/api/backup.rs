@@ -3,17 +3,17 @@
 //! stream is ahead of the stream. This controller suspends blob garbage collection meanwhile.
 
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use futures::{Stream, StreamExt, stream};
+use futures::{StreamExt, stream};
 use hearth_core::account::AccountRecord;
 use hearth_core::ids::AccountId;
 use hearth_node::clock::SharedClock;
 use hearth_node::credentials::KeySet;
 use hearth_node::random::SharedRandom;
+use hearth_proto::ResponseStream;
 use hearth_proto::internal::v1 as pb;
 use parking_lot::Mutex;
 use pb::backup_part::Part;
@@ -109,14 +109,13 @@ impl Drop for BlobHold {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl Backups for BackupService {
-    type TakeStream = Pin<Box<dyn Stream<Item = Result<pb::BackupPart, Status>> + Send>>;
-
     async fn take(
         &self,
         _request: Request<pb::TakeBackupRequest>,
-    ) -> Result<Response<Self::TakeStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::BackupPart>>, Status> {
         let (head, content) = self.begin().await?;
         let data = content.map(|piece| {
             piece.map(Part::Data).map_err(|error| {

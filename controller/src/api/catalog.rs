@@ -14,6 +14,7 @@ use hearth_core::store::{DocumentQuery, DocumentType as _, KeyPrefix};
 use hearth_node::clock::SharedClock;
 use hearth_node::grpc;
 use hearth_node::tls::NodeRole;
+use hearth_proto::ResponseStream;
 use hearth_proto::internal::v1 as pb;
 use pb::catalog_client::CatalogClient;
 use pb::catalog_server::Catalog;
@@ -77,14 +78,13 @@ pub(crate) struct CatalogService {
     pub(crate) clock: SharedClock,
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl Catalog for CatalogService {
-    type WatchStream = ReceiverStream<Result<pb::CatalogUpdate, Status>>;
-
     async fn watch(
         &self,
         request: Request<pb::WatchCatalogRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::CatalogUpdate>>, Status> {
         let gateway = request.get_ref().node_id;
         grpc::check_claim(request.extensions(), NodeRole::Gateway, gateway)?;
         let kinds: BTreeSet<String> = request.get_ref().kinds.iter().cloned().collect();
@@ -112,15 +112,13 @@ impl Catalog for CatalogService {
                 () = feed.run() => {}
             }
         });
-        Ok(Response::new(ReceiverStream::new(stream)))
+        Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
     }
-
-    type FollowStream = ReceiverStream<Result<pb::FollowUpdate, Status>>;
 
     async fn follow(
         &self,
         requests: Request<Streaming<pb::FollowRequest>>,
-    ) -> Result<Response<Self::FollowStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::FollowUpdate>>, Status> {
         let keys = self.environments.wait_for_keys().await;
         keys.map_err(|error| Status::unavailable(error.to_string()))?;
         let worker = calling_worker(&requests);
@@ -145,7 +143,7 @@ impl Catalog for CatalogService {
                 () = feed.run(requests.into_inner()) => {}
             }
         });
-        Ok(Response::new(ReceiverStream::new(stream)))
+        Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
     }
 
     async fn log_groups(

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use hearth_core::ids::{self, AccountId};
 use hearth_core::{Error, ErrorCode};
+use hearth_proto::ResponseStream;
 use hearth_proto::internal::v1 as pb;
 use hearth_proto::status::to_status;
 use pb::blobs_server::Blobs;
@@ -66,10 +66,9 @@ fn digest(sha256: &[u8]) -> Result<Digest, Status> {
         .map_err(|_| Status::invalid_argument("a SHA-256 has 32 bytes"))
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl Blobs for BlobsService {
-    type GetStream = BoxStream<'static, Result<pb::BlobChunk, Status>>;
-
     async fn put(
         &self,
         request: Request<Streaming<pb::PutBlobRequest>>,
@@ -89,7 +88,7 @@ impl Blobs for BlobsService {
     async fn get(
         &self,
         request: Request<pb::GetBlobRequest>,
-    ) -> Result<Response<Self::GetStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::BlobChunk>>, Status> {
         let digest = digest(&request.get_ref().sha256)?;
         let content = self.store.get_stream(digest).await;
         let content = content.map_err(|error| status(&error))?;

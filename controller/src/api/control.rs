@@ -44,6 +44,7 @@ pub(crate) struct ControlService {
     pub(crate) controllers: ControllerChannels,
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl Control for ControlService {
     async fn execute(

@@ -53,6 +53,7 @@ impl KeysService {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl Keys for KeysService {
     async fn get_cluster_key(

@@ -10,6 +10,7 @@ use hearth_core::provider::Labels;
 use hearth_node::grpc::check_claim;
 use hearth_node::net::{Caller, Peer};
 use hearth_node::tls::NodeRole;
+use hearth_proto::ResponseStream;
 use hearth_proto::internal::v1 as pb;
 use pb::worker_order::Order;
 use pb::worker_registry_server::WorkerRegistry;
@@ -157,14 +158,13 @@ impl RegistryService {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl WorkerRegistry for RegistryService {
-    type SessionStream = ReceiverStream<Result<pb::WorkerOrder, Status>>;
-
     async fn session(
         &self,
         request: Request<Streaming<pb::WorkerReport>>,
-    ) -> Result<Response<Self::SessionStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::WorkerOrder>>, Status> {
         let (out, stream) = mpsc::channel(OUT_MAX);
         let service = self.clone();
         let caller = request.extensions().clone();
@@ -177,6 +177,6 @@ impl WorkerRegistry for RegistryService {
                 () = Self::session(&service, &caller, reports, &out) => {}
             }
         });
-        Ok(Response::new(ReceiverStream::new(stream)))
+        Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
     }
 }

@@ -175,6 +175,7 @@ fn node_role(text: &str) -> Result<NodeRole, Status> {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl Trust for TrustService {
     async fn join(

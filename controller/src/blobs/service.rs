@@ -2,9 +2,9 @@
 //! share an object store, this service also serves that store's blobs, because workers have no
 //! direct access to it.
 
-use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use hearth_core::{Error, ErrorCode};
+use hearth_proto::ResponseStream;
 use hearth_proto::internal::v1 as pb;
 use hearth_proto::internal::v1::blob_peer_server::{BlobPeer, BlobPeerServer};
 use hearth_proto::status::to_status;
@@ -73,10 +73,9 @@ impl BlobPeerService {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl BlobPeer for BlobPeerService {
-    type GetBlobStream = BoxStream<'static, Result<pb::BlobChunk, Status>>;
-
     async fn put_blob(
         &self,
         request: Request<Streaming<pb::PutBlobRequest>>,
@@ -99,7 +98,7 @@ impl BlobPeer for BlobPeerService {
     async fn get_blob(
         &self,
         request: Request<pb::GetBlobRequest>,
-    ) -> Result<Response<Self::GetBlobStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::BlobChunk>>, Status> {
         let worker = calling_worker(&request);
         let message = request.into_inner();
         let digest = self.check(&message.cluster_id, &message.sha256)?;

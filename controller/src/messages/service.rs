@@ -3,11 +3,9 @@
 //! measured by the leader's clock.
 
 use std::collections::BTreeSet;
-use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::Stream;
 use hearth_core::error::{Error, ErrorCode};
 use hearth_core::ids::{AccountId, NodeId, UnixMs};
 use hearth_core::limits::{ASYNC_REQUEST_MAX_BYTES, MESSAGE_CHANGES_MAX};
@@ -19,6 +17,7 @@ use hearth_core::store::Key;
 use hearth_node::clock::SharedClock;
 use hearth_node::grpc;
 use hearth_node::tls::NodeRole;
+use hearth_proto::ResponseStream;
 use hearth_proto::internal::v1 as pb;
 use hearth_proto::status::to_status;
 use pb::message_log_client::MessageLogClient;
@@ -53,12 +52,9 @@ pub(crate) struct MessageLogService {
 /// Maximum number of batches in one purge.
 const PURGE_ROUNDS: usize = 1_000;
 
-type LeasedMessages = Pin<Box<dyn Stream<Item = Result<pb::LeasedMessage, Status>> + Send>>;
-
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl pb::message_log_server::MessageLog for MessageLogService {
-    type LeaseStream = LeasedMessages;
-
     async fn groups(
         &self,
         _request: Request<pb::MessageGroupsRequest>,
@@ -132,7 +128,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
     async fn lease(
         &self,
         request: Request<pb::LeaseMessagesRequest>,
-    ) -> Result<Response<LeasedMessages>, Status> {
+    ) -> Result<Response<ResponseStream<pb::LeasedMessage>>, Status> {
         if !is_from_controller(&request) {
             let gateway = request.get_ref().holder;
             grpc::check_claim(request.extensions(), NodeRole::Gateway, gateway)?;
@@ -426,7 +422,7 @@ impl MessageLogService {
         &self,
         group: &MessageGroup,
         request: Request<pb::LeaseMessagesRequest>,
-    ) -> Result<Response<LeasedMessages>, Status> {
+    ) -> Result<Response<ResponseStream<pb::LeasedMessage>>, Status> {
         let leader = group.consensus.leader();
         let leader = leader.filter(|(id, _)| *id != group.consensus.node_id());
         let Some((_, addr)) = leader.filter(|_| !is_forwarded(&request)) else {

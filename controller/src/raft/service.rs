@@ -4,12 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use hearth_core::ErrorCode;
 use hearth_node::blocking;
 use hearth_node::grpc::check_claim;
 use hearth_node::tls::NodeRole;
+use hearth_proto::ResponseStream;
 use hearth_proto::internal::v1 as pb;
 use hearth_proto::internal::v1::raft_peer_server::RaftPeer;
 use openraft::errors::{Fatal, RaftError};
@@ -152,6 +152,7 @@ impl<M: Machine> PeerService<M> {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl<M: Machine> RaftPeer for PeerService<M> {
     async fn append_entries(
@@ -162,12 +163,10 @@ impl<M: Machine> RaftPeer for PeerService<M> {
         self.append(message).await.map(Response::new)
     }
 
-    type HeartbeatsStream = BoxStream<'static, Result<pb::AppendEntriesReply, Status>>;
-
     async fn heartbeats(
         &self,
         request: Request<Streaming<pb::AppendEntriesRequest>>,
-    ) -> Result<Response<Self::HeartbeatsStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::AppendEntriesReply>>, Status> {
         let (_, caller, requests) = request.into_parts();
         let service = self.clone();
         let replies = requests

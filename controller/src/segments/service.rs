@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures::stream::{self, BoxStream, StreamExt as _};
+use futures::stream::{self, StreamExt as _};
 use hearth_core::ids::AccountId;
 use hearth_logstore::segment::{MAX_BYTES, SegmentKind};
 use hearth_node::slots::{Slot, Slots};
+use hearth_proto::ResponseStream;
 use hearth_proto::internal::v1 as pb;
 use parking_lot::Mutex;
 use pb::segment_store_server::{self, SegmentStoreServer};
@@ -29,8 +30,6 @@ const MINUTES: u64 = 60;
 /// The bytes that an account may upload in a minute, however small `account_size` is. A worker
 /// repeats its whole batch of about 8 MiB after a rejection, so a batch must fit.
 const MINUTE_LEAST_BYTES: u64 = 32 << 20;
-
-type Parts<T> = BoxStream<'static, Result<T, Status>>;
 
 #[derive(Debug)]
 pub(crate) struct SegmentService {
@@ -57,7 +56,7 @@ fn parse<T: DeserializeOwned>(query: &[u8]) -> Result<T, Status> {
     serde_json::from_slice(query).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-fn parts<S, T: Send + 'static>(all: &[S], part: impl Fn(&[S]) -> T) -> Response<Parts<T>> {
+fn parts<S, T: Send + 'static>(all: &[S], part: impl Fn(&[S]) -> T) -> Response<ResponseStream<T>> {
     let parts: Vec<_> = all.chunks(PART).map(part).map(Ok).collect();
     Response::new(stream::iter(parts).boxed())
 }
@@ -73,7 +72,9 @@ fn json_part<T: Serialize>(part: &[T]) -> pb::MetricsPart {
 }
 
 /// Returns the parts of a response. An empty one follows if a lost segment is missing from it.
-fn total_parts<T: Serialize>(totals: &QueryResult<Vec<T>>) -> Response<Parts<pb::MetricsPart>> {
+fn total_parts<T: Serialize>(
+    totals: &QueryResult<Vec<T>>,
+) -> Response<ResponseStream<pb::MetricsPart>> {
     let marker = pb::MetricsPart {
         is_incomplete: true,
         ..json_part::<T>(&[])
@@ -118,15 +119,9 @@ impl SegmentService {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl segment_store_server::SegmentStore for SegmentService {
-    type ListGroupsStream = Parts<pb::LogGroupsPart>;
-    type ListStreamsStream = Parts<pb::LogStreamsPart>;
-    type ReadStream = Parts<pb::LogEventsPart>;
-    type ReadMetricsStream = Parts<pb::MetricsPart>;
-    type ListMetricsStream = Parts<pb::MetricsPart>;
-    type UsageStream = Parts<pb::MetricsPart>;
-
     async fn upload(
         &self,
         request: Request<pb::UploadSegmentRequest>,
@@ -179,7 +174,7 @@ impl segment_store_server::SegmentStore for SegmentService {
     async fn list_groups(
         &self,
         request: Request<pb::ListLogGroupsRequest>,
-    ) -> Result<Response<Self::ListGroupsStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::LogGroupsPart>>, Status> {
         let request = request.into_inner();
         let account = account(&request.account)?;
         let name = Some(request.name.as_str()).filter(|name| !name.is_empty());
@@ -194,7 +189,7 @@ impl segment_store_server::SegmentStore for SegmentService {
     async fn list_streams(
         &self,
         request: Request<pb::ListLogStreamsRequest>,
-    ) -> Result<Response<Self::ListStreamsStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::LogStreamsPart>>, Status> {
         let request = request.into_inner();
         let account = account(&request.account)?;
         let _permit = self.begin_query(&account).await?;
@@ -207,7 +202,7 @@ impl segment_store_server::SegmentStore for SegmentService {
     async fn read(
         &self,
         request: Request<pb::ReadLogEventsRequest>,
-    ) -> Result<Response<Self::ReadStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::LogEventsPart>>, Status> {
         let request = request.into_inner();
         let account = account(&request.account)?;
         let permit = self.begin_query(&account).await?;
@@ -221,7 +216,7 @@ impl segment_store_server::SegmentStore for SegmentService {
     async fn read_metrics(
         &self,
         request: Request<pb::SegmentQuery>,
-    ) -> Result<Response<Self::ReadMetricsStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::MetricsPart>>, Status> {
         let request = request.into_inner();
         let (account, query) = (account(&request.account)?, parse(&request.query)?);
         let _permit = self.begin_query(&account).await?;
@@ -233,7 +228,7 @@ impl segment_store_server::SegmentStore for SegmentService {
     async fn list_metrics(
         &self,
         request: Request<pb::SegmentQuery>,
-    ) -> Result<Response<Self::ListMetricsStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::MetricsPart>>, Status> {
         let request = request.into_inner();
         let (account, listing) = (account(&request.account)?, parse(&request.query)?);
         let _permit = self.begin_query(&account).await?;
@@ -245,7 +240,7 @@ impl segment_store_server::SegmentStore for SegmentService {
     async fn usage(
         &self,
         request: Request<pb::SegmentQuery>,
-    ) -> Result<Response<Self::UsageStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::MetricsPart>>, Status> {
         let request = request.into_inner();
         let query = parse(&request.query)?;
         let _permit = self.begin_query(&AccountId::platform()).await?;

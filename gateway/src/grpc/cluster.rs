@@ -20,6 +20,7 @@ use crate::http::tracking::{TrackedRequest, request_span};
 #[derive(Debug)]
 pub(crate) struct ClusterService;
 
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl Service for ClusterService {
     async fn status(

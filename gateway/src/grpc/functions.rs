@@ -16,6 +16,7 @@ use super::request::AwsRequest;
 #[derive(Debug)]
 pub(crate) struct FunctionsService;
 
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl Service for FunctionsService {
     async fn create_function(

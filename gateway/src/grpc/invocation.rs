@@ -4,6 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hearth_core::limits::FRAME_BYTES;
+use hearth_proto::ResponseStream;
 use hearth_proto::v1 as pb;
 use http::HeaderMap;
 use pb::invocation_server::Invocation as Service;
@@ -13,7 +14,7 @@ use tonic::{Request, Response, Status};
 use super::call::{Call, Reply};
 use super::json::text;
 use super::request::AwsRequest;
-use super::stream::{Event, ResponseStream};
+use super::stream::Event;
 
 const EXECUTED_VERSION: &str = "x-amz-executed-version";
 const EXECUTION_ARN: &str = "x-amz-durable-execution-arn";
@@ -22,10 +23,9 @@ const EXECUTION_ARN: &str = "x-amz-durable-execution-arn";
 #[derive(Debug)]
 pub(crate) struct InvocationService;
 
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl Service for InvocationService {
-    type InvokeStreamStream = ResponseStream<pb::InvokeStreamPart>;
-
     async fn invoke(&self, request: Request<pb::InvokeRequest>) -> Reply<pb::InvokeResponse> {
         let (call, input) = Call::split(request)?;
         let request_id = call.request_id();
@@ -57,7 +57,7 @@ impl Service for InvocationService {
     async fn invoke_stream(
         &self,
         request: Request<pb::InvokeRequest>,
-    ) -> Reply<Self::InvokeStreamStream> {
+    ) -> Reply<ResponseStream<pb::InvokeStreamPart>> {
         let (call, input) = Call::split(request)?;
         if !input.durable_execution_name.is_empty() {
             let text = "A streamed invocation has no durable_execution_name. Use Invoke.";

@@ -1,5 +1,6 @@
 //! The service `hearth.v1.LogService`.
 
+use hearth_proto::ResponseStream;
 use hearth_proto::v1 as pb;
 use pb::log_service_server::LogService as Service;
 use serde_json::Value;
@@ -8,7 +9,7 @@ use tonic::{Request, Response, Status};
 use super::call::{Call, Reply};
 use super::json::{list, number, text};
 use super::request::AwsRequest;
-use super::stream::{Event, ResponseStream};
+use super::stream::Event;
 
 /// The bytes of text after which the events of a second continue in another response. Clients
 /// accept 4 MB by default.
@@ -18,10 +19,9 @@ const RESPONSE_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub(crate) struct LogsService;
 
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl Service for LogsService {
-    type TailLogsStream = ResponseStream<pb::TailLogsResponse>;
-
     async fn filter_log_events(
         &self,
         request: Request<pb::FilterLogEventsRequest>,
@@ -47,7 +47,7 @@ impl Service for LogsService {
     async fn tail_logs(
         &self,
         request: Request<pb::TailLogsRequest>,
-    ) -> Reply<Self::TailLogsStream> {
+    ) -> Reply<ResponseStream<pb::TailLogsResponse>> {
         let (call, input) = Call::split(request)?;
         let prefixes = Some(input.log_stream_prefixes).filter(|all| !all.is_empty());
         let request = AwsRequest::logs("StartLiveTail")

@@ -1,12 +1,12 @@
 //! Reads the event stream of an operation, for as long as the caller has access to it.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use futures::{Stream, TryStreamExt as _, stream};
+use futures::{TryStreamExt as _, stream};
 use hearth_kit::Service;
+use hearth_proto::ResponseStream;
 use http::request::Parts;
 use http_body_util::BodyExt as _;
 use serde_json::Value;
@@ -22,9 +22,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The bytes before the headers of a message: two lengths and a checksum.
 const PRELUDE_BYTES: usize = 12;
 const CHECKSUM_BYTES: usize = 4;
-
-/// The messages of a streaming method.
-pub(super) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The request that opened a stream, which is authorized again while the stream lasts.
 pub(super) struct AccessCheck {

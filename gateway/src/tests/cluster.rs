@@ -3,14 +3,13 @@
 mod catalog;
 
 use std::collections::BTreeMap;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{Stream, stream};
+use futures::stream;
 use hearth_aws_protocol::sigv4::{SecretKey, Signer, sign};
 use hearth_core::control::{AccountSummary, ControlReply, ControlRequest};
 use hearth_core::error::{Error, ErrorCode, NOT_DONE};
@@ -18,6 +17,7 @@ use hearth_core::function::Function;
 use hearth_core::name::FunctionName;
 use hearth_core::store::Page;
 use hearth_node::NodeEnv;
+use hearth_proto::ResponseStream;
 use hearth_proto::convert::{decode_request, encode_response};
 use hearth_proto::internal::v1 as pb;
 use http::Request as HttpRequest;
@@ -68,8 +68,6 @@ pub(crate) struct FakeCatalog {
     pub(crate) is_behind: AtomicBool,
     pub(crate) watches: AtomicU32,
 }
-
-type FrameStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 struct SharedController(Arc<FakeController>);
 
@@ -233,8 +231,6 @@ impl Control for SharedController {
 
 #[tonic::async_trait]
 impl Blobs for SharedController {
-    type GetStream = FrameStream<pb::BlobChunk>;
-
     async fn put(
         &self,
         request: Request<Streaming<pb::PutBlobRequest>>,
@@ -254,7 +250,7 @@ impl Blobs for SharedController {
     async fn get(
         &self,
         request: Request<pb::GetBlobRequest>,
-    ) -> Result<Response<Self::GetStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::BlobChunk>>, Status> {
         let found = self
             .0
             .blobs
@@ -265,13 +261,6 @@ impl Blobs for SharedController {
         Ok(Response::new(Box::pin(stream::iter([Ok(pb::BlobChunk {
             data,
         })]))))
-    }
-
-    async fn has(
-        &self,
-        _request: Request<pb::HasBlobRequest>,
-    ) -> Result<Response<pb::HasBlobReply>, Status> {
-        Err(Status::unimplemented("not scripted"))
     }
 }
 

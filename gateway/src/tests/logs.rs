@@ -1,9 +1,9 @@
 //! Tests of the logs API's requests to workers.
 
-use std::pin::Pin;
 use std::sync::Arc;
 
-use futures::{Stream, stream};
+use futures::stream;
+use hearth_proto::ResponseStream;
 use hearth_proto::internal::v1 as pb;
 use pb::function_logs_server::FunctionLogs;
 use pb::segment_store_server::SegmentStore;
@@ -21,24 +21,16 @@ const STREAMS: [&str; 3] = ["a/1", "a/2", "a/3"];
 /// page.
 pub(super) struct FakeLogs(pub(super) Arc<FakeWorker>);
 
-type LogPartStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
-
-fn one<T: Send + 'static>(part: T) -> Response<LogPartStream<T>> {
+fn one<T: Send + 'static>(part: T) -> Response<ResponseStream<T>> {
     Response::new(Box::pin(stream::iter([Ok(part)])))
 }
 
 #[tonic::async_trait]
 impl FunctionLogs for FakeLogs {
-    type ListGroupsStream = LogPartStream<pb::LogGroupsPart>;
-    type ListStreamsStream = LogPartStream<pb::LogStreamsPart>;
-    type ReadStream = LogPartStream<pb::LogEventsPart>;
-    type TailStream = LogPartStream<pb::LogTailPart>;
-    type ReadNewStream = LogPartStream<pb::NewLogEventsPart>;
-
     async fn list_groups(
         &self,
         _request: Request<pb::ListLogGroupsRequest>,
-    ) -> Result<Response<Self::ListGroupsStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::LogGroupsPart>>, Status> {
         let group = pb::LogGroupSummary {
             name: GROUP.into(),
             ..Default::default()
@@ -52,7 +44,7 @@ impl FunctionLogs for FakeLogs {
     async fn list_streams(
         &self,
         request: Request<pb::ListLogStreamsRequest>,
-    ) -> Result<Response<Self::ListStreamsStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::LogStreamsPart>>, Status> {
         let prefix = request.into_inner().prefix;
         let named = STREAMS.iter().filter(|name| name.starts_with(&prefix));
         let summary = |name: &&str| pb::LogStreamSummary {
@@ -67,46 +59,11 @@ impl FunctionLogs for FakeLogs {
     async fn read(
         &self,
         _request: Request<pb::ReadLogEventsRequest>,
-    ) -> Result<Response<Self::ReadStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::LogEventsPart>>, Status> {
         Ok(one(pb::LogEventsPart {
             last: true,
             ..Default::default()
         }))
-    }
-
-    async fn tail(
-        &self,
-        _request: Request<pb::TailLogEventsRequest>,
-    ) -> Result<Response<Self::TailStream>, Status> {
-        Err(Status::unimplemented("not scripted"))
-    }
-
-    async fn read_new(
-        &self,
-        _request: Request<pb::ReadNewLogEventsRequest>,
-    ) -> Result<Response<Self::ReadNewStream>, Status> {
-        Err(Status::unimplemented("not scripted"))
-    }
-
-    async fn append_records(
-        &self,
-        _: Request<pb::AppendRecordsRequest>,
-    ) -> Result<Response<pb::AppendLogEventsReply>, Status> {
-        Err(Status::unimplemented("this worker stores no records"))
-    }
-
-    async fn append(
-        &self,
-        _request: Request<pb::AppendLogEventsRequest>,
-    ) -> Result<Response<pb::AppendLogEventsReply>, Status> {
-        Err(Status::unimplemented("not scripted"))
-    }
-
-    async fn delete_group(
-        &self,
-        _request: Request<pb::DeleteLogGroupRequest>,
-    ) -> Result<Response<pb::DeleteLogGroupReply>, Status> {
-        Err(Status::unimplemented("not scripted"))
     }
 }
 
@@ -115,38 +72,24 @@ pub(super) struct NoSegments;
 
 #[tonic::async_trait]
 impl SegmentStore for NoSegments {
-    type ListGroupsStream = LogPartStream<pb::LogGroupsPart>;
-    type ListStreamsStream = LogPartStream<pb::LogStreamsPart>;
-    type ReadStream = LogPartStream<pb::LogEventsPart>;
-    type ReadMetricsStream = LogPartStream<pb::MetricsPart>;
-    type ListMetricsStream = LogPartStream<pb::MetricsPart>;
-    type UsageStream = LogPartStream<pb::MetricsPart>;
-
-    async fn upload(
-        &self,
-        _: Request<pb::UploadSegmentRequest>,
-    ) -> Result<Response<pb::UploadSegmentReply>, Status> {
-        Err(Status::unimplemented("not scripted"))
-    }
-
     async fn list_groups(
         &self,
         _: Request<pb::ListLogGroupsRequest>,
-    ) -> Result<Response<Self::ListGroupsStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::LogGroupsPart>>, Status> {
         Ok(Response::new(Box::pin(stream::empty())))
     }
 
     async fn list_streams(
         &self,
         _: Request<pb::ListLogStreamsRequest>,
-    ) -> Result<Response<Self::ListStreamsStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::LogStreamsPart>>, Status> {
         Ok(Response::new(Box::pin(stream::empty())))
     }
 
     async fn read(
         &self,
         _: Request<pb::ReadLogEventsRequest>,
-    ) -> Result<Response<Self::ReadStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::LogEventsPart>>, Status> {
         Ok(one(pb::LogEventsPart {
             last: true,
             ..Default::default()
@@ -156,21 +99,21 @@ impl SegmentStore for NoSegments {
     async fn read_metrics(
         &self,
         _: Request<pb::SegmentQuery>,
-    ) -> Result<Response<Self::ReadMetricsStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::MetricsPart>>, Status> {
         Ok(Response::new(Box::pin(stream::empty())))
     }
 
     async fn list_metrics(
         &self,
         _: Request<pb::SegmentQuery>,
-    ) -> Result<Response<Self::ListMetricsStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::MetricsPart>>, Status> {
         Ok(Response::new(Box::pin(stream::empty())))
     }
 
     async fn usage(
         &self,
         _: Request<pb::SegmentQuery>,
-    ) -> Result<Response<Self::UsageStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::MetricsPart>>, Status> {
         Ok(Response::new(Box::pin(stream::empty())))
     }
 }

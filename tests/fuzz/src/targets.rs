@@ -166,7 +166,7 @@ pub(crate) fn event_pattern(input: &[u8]) {
     let Ok(parsed) = pattern::Pattern::read(&text) else {
         return;
     };
-    let event: Value = bounded::json::from_str(&event).unwrap_or_default();
+    let event: Value = bounded::json::from_str(&event).unwrap_or(Value::Null);
     let event = pattern::NormalizedEvent::from(&event);
     let candidates = pattern::PatternIndex::new([&parsed]).candidates(&event);
     assert!(parsed.matches(&event) != Ok(true) || candidates == [0]);
@@ -236,7 +236,7 @@ pub(crate) fn regex(input: &[u8]) {
 /// Fuzzes schema validation. The input's fields are a schema and a value.
 pub(crate) fn schema(input: &[u8]) {
     let [root, value] =
-        fields(input).map(|text| bounded::json::from_str(&text).unwrap_or_default());
+        fields(input).map(|text| bounded::json::from_str(&text).unwrap_or(Value::Null));
     let _ = bounded::schema::Schema::new(root).and_then(|schema| schema.check_work(&value));
 }
 
@@ -323,7 +323,10 @@ pub(crate) fn traces(data: &[u8]) {
     let parsed = hearth_traces::parse_datagram(data, NOW_MS)
         .or_else(|_| otlp::parse(data, Encoding::Json, NOW_MS))
         .or_else(|_| otlp::parse(data, Encoding::Protobuf, NOW_MS));
-    let spans = parsed.unwrap_or_default().spans.into_iter().map(Box::new);
+    let spans = parsed
+        .into_iter()
+        .flat_map(|parsed| parsed.spans)
+        .map(Box::new);
     let records: Vec<_> = spans.map(hearth_records::Record::Span).collect();
     let scope = hearth_kit::ArnScope {
         region: "us-east-1",

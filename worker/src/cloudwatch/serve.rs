@@ -1,16 +1,15 @@
 //! The service with which gateways add metrics to this worker and read them. Responses are streamed
 //! in parts.
 
-use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::Stream;
 use hearth_core::ids::AccountId;
 use hearth_core::metrics::{MetricListQuery, Point, Query};
 use hearth_core::usage::{self, UsageRecord};
 use hearth_node::blocking;
 use hearth_node::grpc::ServerOptions;
+use hearth_proto::ResponseStream;
 use hearth_proto::internal::v1 as pb;
 use pb::metric_store_server::{MetricStore, MetricStoreServer};
 use serde::Serialize;
@@ -25,8 +24,6 @@ use crate::pool::Engine;
 /// The maximum number of values or metrics in one part of a streamed response. A metric has up to
 /// 40 kB of dimensions, and a part must fit in a gRPC message.
 const PART: usize = 100;
-
-type PartStream = Pin<Box<dyn Stream<Item = Result<pb::MetricsPart, Status>> + Send>>;
 
 /// The gRPC service.
 #[derive(Debug)]
@@ -74,7 +71,7 @@ fn parse<T: DeserializeOwned>(content: &Bytes) -> Result<T, Status> {
 
 /// Streams a list as a response, split into parts. There is at least one, so that the gateway learns
 /// the `source` and does not count its uploaded values again.
-fn parts<T: Serialize>(all: &[T], source: u64) -> Response<PartStream> {
+fn parts<T: Serialize>(all: &[T], source: u64) -> Response<ResponseStream<pb::MetricsPart>> {
     let parts: Vec<_> = all
         .chunks(PART)
         .chain(all.is_empty().then_some(all))
@@ -90,12 +87,9 @@ fn parts<T: Serialize>(all: &[T], source: u64) -> Response<PartStream> {
     Response::new(Box::pin(futures::stream::iter(parts)))
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl MetricStore for MetricService {
-    type ReadStream = PartStream;
-    type ListStream = PartStream;
-    type UsageStream = PartStream;
-
     async fn append(
         &self,
         request: Request<pb::AppendMetricsRequest>,
@@ -117,7 +111,7 @@ impl MetricStore for MetricService {
     async fn read(
         &self,
         request: Request<pb::ReadMetricsRequest>,
-    ) -> Result<Response<PartStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::MetricsPart>>, Status> {
         let request = request.into_inner();
         let account = account(&request.account)?;
         let query: Query = parse(&request.query)?;
@@ -129,7 +123,7 @@ impl MetricStore for MetricService {
     async fn list(
         &self,
         request: Request<pb::ListMetricsRequest>,
-    ) -> Result<Response<PartStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::MetricsPart>>, Status> {
         let request = request.into_inner();
         let account = account(&request.account)?;
         let listing: MetricListQuery = parse(&request.listing)?;
@@ -159,7 +153,7 @@ impl MetricStore for MetricService {
     async fn usage(
         &self,
         request: Request<pb::UsageRequest>,
-    ) -> Result<Response<PartStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::MetricsPart>>, Status> {
         let query: usage::Query = parse(&request.into_inner().query)?;
         self.0.write_usage().await;
         let Some(usage) = self.0.measured().usage.clone() else {

@@ -3,17 +3,16 @@
 //! disconnects cancels it.
 
 use std::cmp::Reverse;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::Stream;
 use hearth_core::ids::AccountId;
 use hearth_core::logs::GroupName;
 use hearth_logstore::{LogStore, StreamSummary, Subscription, TailMessage, TextSearch};
 use hearth_node::blocking;
 use hearth_node::grpc::ServerOptions;
 use hearth_node::slots::{Slot, Slots};
+use hearth_proto::ResponseStream;
 use hearth_proto::internal::v1 as pb;
 use pb::function_logs_server::{FunctionLogs, FunctionLogsServer};
 use tokio::sync::mpsc;
@@ -40,8 +39,6 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(1);
 const PARTS: usize = 2;
 /// The maximum number of groups or streams in a part. A name has up to 2 KB.
 const PART_NAMES: usize = 500;
-
-type PartStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The gRPC service through which gateways read the logs stored on this worker.
 #[derive(Debug)]
@@ -77,7 +74,7 @@ impl LogService {
     }
 
     /// Runs a reader until it is done, its client disconnects, or the worker stops.
-    fn send<T, F>(&self, reader: impl FnOnce(PartSender<T>) -> F) -> Response<PartStream<T>>
+    fn send<T, F>(&self, reader: impl FnOnce(PartSender<T>) -> F) -> Response<ResponseStream<T>>
     where
         T: Send + 'static,
         F: Future<Output = ()> + Send + 'static,
@@ -95,7 +92,7 @@ impl LogService {
         Response::new(Box::pin(ReceiverStream::new(parts)))
     }
 
-    fn nothing<T: Send + 'static>(&self) -> Response<PartStream<T>> {
+    fn nothing<T: Send + 'static>(&self) -> Response<ResponseStream<T>> {
         self.send(|_| std::future::ready(()))
     }
 
@@ -105,7 +102,7 @@ impl LogService {
         permit: Slot,
         read: impl FnOnce() -> Vec<S> + Send + 'static,
         part: impl Fn(Vec<S>) -> T + Send + 'static,
-    ) -> Response<PartStream<T>>
+    ) -> Response<ResponseStream<T>>
     where
         S: Send + 'static,
         T: Send + 'static,
@@ -179,18 +176,13 @@ async fn tail(mut received: Subscription, sender: PartSender<pb::LogTailPart>) {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl FunctionLogs for LogService {
-    type ListGroupsStream = PartStream<pb::LogGroupsPart>;
-    type ListStreamsStream = PartStream<pb::LogStreamsPart>;
-    type ReadStream = PartStream<pb::LogEventsPart>;
-    type TailStream = PartStream<pb::LogTailPart>;
-    type ReadNewStream = PartStream<pb::NewLogEventsPart>;
-
     async fn list_groups(
         &self,
         request: Request<pb::ListLogGroupsRequest>,
-    ) -> Result<Response<Self::ListGroupsStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::LogGroupsPart>>, Status> {
         let request = request.into_inner();
         let account = convert::account(&request.account)?;
         let name = match request.name.as_str() {
@@ -225,7 +217,7 @@ impl FunctionLogs for LogService {
     async fn list_streams(
         &self,
         request: Request<pb::ListLogStreamsRequest>,
-    ) -> Result<Response<Self::ListStreamsStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::LogStreamsPart>>, Status> {
         let request = request.into_inner();
         let account = convert::account(&request.account)?;
         let group = convert::group("group", &request.group)?;
@@ -247,7 +239,7 @@ impl FunctionLogs for LogService {
     async fn read(
         &self,
         request: Request<pb::ReadLogEventsRequest>,
-    ) -> Result<Response<Self::ReadStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::LogEventsPart>>, Status> {
         let request = request.into_inner();
         let account = convert::account(&request.account)?;
         let group = convert::group("group", &request.group)?;
@@ -279,7 +271,7 @@ impl FunctionLogs for LogService {
     async fn tail(
         &self,
         request: Request<pb::TailLogEventsRequest>,
-    ) -> Result<Response<Self::TailStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::LogTailPart>>, Status> {
         let request = request.into_inner();
         let account = convert::account(&request.account)?;
         let groups = convert::groups(&request.groups)?;
@@ -309,7 +301,7 @@ impl FunctionLogs for LogService {
     async fn read_new(
         &self,
         request: Request<pb::ReadNewLogEventsRequest>,
-    ) -> Result<Response<Self::ReadNewStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::NewLogEventsPart>>, Status> {
         let request = request.into_inner();
         let account = convert::account(&request.account)?;
         let groups = request.groups.iter();

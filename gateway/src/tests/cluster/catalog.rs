@@ -5,58 +5,20 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use hearth_proto::ResponseStream;
 use hearth_proto::convert::encode_function;
 use hearth_proto::internal::v1 as pb;
 use pb::catalog_server::Catalog;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 
-use super::{FrameStream, SharedController};
+use super::SharedController;
 
 #[tonic::async_trait]
 impl Catalog for SharedController {
-    type FollowStream = FrameStream<pb::FollowUpdate>;
-
-    async fn follow(
-        &self,
-        _request: Request<Streaming<pb::FollowRequest>>,
-    ) -> Result<Response<Self::FollowStream>, Status> {
-        Err(Status::unimplemented("not scripted"))
-    }
-
-    async fn log_groups(
-        &self,
-        _request: Request<pb::LogGroupsRequest>,
-    ) -> Result<Response<pb::LogGroupsReply>, Status> {
-        Err(Status::unimplemented("not scripted"))
-    }
-
-    async fn runtime_archives(
-        &self,
-        _request: Request<pb::RuntimeArchivesRequest>,
-    ) -> Result<Response<pb::RuntimeArchivesReply>, Status> {
-        Err(Status::unimplemented("not scripted"))
-    }
-
-    async fn interfaces(
-        &self,
-        _request: Request<pb::InterfacesRequest>,
-    ) -> Result<Response<pb::InterfacesReply>, Status> {
-        Err(Status::unimplemented("not scripted"))
-    }
-
-    async fn event_sources(
-        &self,
-        _request: Request<pb::EventSourcesRequest>,
-    ) -> Result<Response<pb::EventSourcesReply>, Status> {
-        Err(Status::unimplemented("not scripted"))
-    }
-
-    type WatchStream = FrameStream<pb::CatalogUpdate>;
-
     async fn watch(
         &self,
         _request: Request<pb::WatchCatalogRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::CatalogUpdate>>, Status> {
         let functions = self.0.functions.lock();
         let snapshot = pb::CatalogUpdate {
             index: 1,

@@ -2,10 +2,8 @@
 //! redirects to the leader. The leader registers the worker, grants and shrinks permits, and
 //! prepares code. Both serve the catalog and code.
 
-use std::pin::Pin;
-
-use futures::Stream;
 use hearth_core::ids::VersionKey;
+use hearth_proto::ResponseStream;
 use hearth_proto::convert::encode_function;
 use hearth_proto::internal::v1 as pb;
 use parking_lot::Mutex;
@@ -24,8 +22,6 @@ use crate::test_support::{ACCOUNT, code_of, fake_runtimes, function, version, zi
 use crate::worker::*;
 
 type OrderSender = mpsc::Sender<Result<pb::WorkerOrder, Status>>;
-
-type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// A controller simulated by the test.
 #[derive(Debug, Clone)]
@@ -46,12 +42,10 @@ fn order(order: Order) -> pb::WorkerOrder {
 
 #[tonic::async_trait]
 impl WorkerRegistry for FakeController {
-    type SessionStream = ResponseStream<pb::WorkerOrder>;
-
     async fn session(
         &self,
         request: Request<Streaming<pb::WorkerReport>>,
-    ) -> Result<Response<Self::SessionStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::WorkerOrder>>, Status> {
         let (order_sender, orders) = mpsc::channel(16);
         if !self.leader_addr.is_empty() {
             let not_leader = pb::NotLeader {
@@ -96,36 +90,6 @@ impl WorkerRegistry for FakeController {
 
 #[tonic::async_trait]
 impl CatalogApi for FakeController {
-    type WatchStream = ResponseStream<pb::CatalogUpdate>;
-
-    async fn watch(
-        &self,
-        _: Request<pb::WatchCatalogRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
-        Err(Status::unimplemented(""))
-    }
-
-    async fn runtime_archives(
-        &self,
-        _request: Request<pb::RuntimeArchivesRequest>,
-    ) -> Result<Response<pb::RuntimeArchivesReply>, Status> {
-        Err(Status::unimplemented("not scripted"))
-    }
-
-    async fn interfaces(
-        &self,
-        _: Request<pb::InterfacesRequest>,
-    ) -> Result<Response<pb::InterfacesReply>, Status> {
-        Err(Status::unimplemented("not scripted"))
-    }
-
-    async fn event_sources(
-        &self,
-        _: Request<pb::EventSourcesRequest>,
-    ) -> Result<Response<pb::EventSourcesReply>, Status> {
-        Err(Status::unimplemented(""))
-    }
-
     /// Returns a log group rule that retains events for a week, and deletes all events written so
     /// far.
     async fn log_groups(
@@ -141,13 +105,11 @@ impl CatalogApi for FakeController {
         Ok(Response::new(pb::LogGroupsReply { groups }))
     }
 
-    type FollowStream = ResponseStream<pb::FollowUpdate>;
-
     /// Sends the only function, once it is requested.
     async fn follow(
         &self,
         request: Request<Streaming<pb::FollowRequest>>,
-    ) -> Result<Response<Self::FollowStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::FollowUpdate>>, Status> {
         let function = self.function.clone();
         let updates = futures::StreamExt::map(request.into_inner(), move |request| {
             let is_requested = !request?.follow.is_empty();
@@ -163,19 +125,10 @@ impl CatalogApi for FakeController {
 
 #[tonic::async_trait]
 impl BlobPeer for FakeController {
-    type GetBlobStream = ResponseStream<pb::BlobChunk>;
-
-    async fn put_blob(
-        &self,
-        _: Request<Streaming<pb::PutBlobRequest>>,
-    ) -> Result<Response<pb::PutBlobReply>, Status> {
-        Err(Status::unimplemented(""))
-    }
-
     async fn get_blob(
         &self,
         _: Request<pb::GetBlobRequest>,
-    ) -> Result<Response<Self::GetBlobStream>, Status> {
+    ) -> Result<Response<ResponseStream<pb::BlobChunk>>, Status> {
         let chunks: Vec<_> = self
             .package
             .chunks(50)
@@ -186,13 +139,6 @@ impl BlobPeer for FakeController {
             })
             .collect();
         Ok(Response::new(Box::pin(futures::stream::iter(chunks))))
-    }
-
-    async fn has_blob(
-        &self,
-        _: Request<pb::HasBlobRequest>,
-    ) -> Result<Response<pb::HasBlobReply>, Status> {
-        Err(Status::unimplemented(""))
     }
 }
 

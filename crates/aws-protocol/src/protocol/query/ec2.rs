@@ -31,7 +31,10 @@ pub(crate) fn encode(
     let mut out = format!("<{name}Response xmlns=\"{namespace}\">");
     element(&mut out, "requestId", |out| text(out, request_id));
     match operation.output {
-        Some(shape) => write(&mut out, shape, &Value::Object(output.members())),
+        Some(shape) => match output.members() {
+            Ok(members) => write(&mut out, shape, &Value::Object(members)),
+            Err(error) => return encode_error(&error, request_id),
+        },
         None => out.push_str("<return>true</return>"),
     }
     out.push_str(&format!("</{name}Response>"));
