@@ -33,15 +33,7 @@ pub(crate) fn zip_of(files: &[(&str, &[u8])]) -> Vec<u8> {
 }
 
 pub(crate) fn code_of(archive: &[u8]) -> CodeRef {
-    CodeRef {
-        digest: Digest(Sha256::digest(archive).into()),
-        size_bytes: archive.len() as u64,
-        unpacked_bytes: 0,
-        image: None,
-        signed: None,
-        kms_key: None,
-        machine_code: None,
-    }
+    CodeRef::archive(Digest(Sha256::digest(archive).into()), archive.len() as u64)
 }
 
 /// A source of packages in memory that counts fetches.
@@ -97,15 +89,7 @@ impl PackageSource for FakePackageSource {
     }
 
     async fn layer(&self, _: &Reference, blob: &Descriptor, file: &Path) -> Result<(), CodeError> {
-        let code = CodeRef {
-            digest: blob.digest,
-            size_bytes: blob.size_bytes,
-            unpacked_bytes: 0,
-            image: None,
-            signed: None,
-            kms_key: None,
-            machine_code: None,
-        };
+        let code = CodeRef::archive(blob.digest, blob.size_bytes);
         self.fetch(&code, file).await
     }
 }
@@ -152,21 +136,9 @@ pub(crate) fn silent_archive(name: &str) -> (VersionKey, FunctionVersion) {
 
 pub(crate) fn function(name: &str, version: FunctionVersion) -> Function {
     Function {
-        account: ACCOUNT.parse().unwrap(),
-        name: name.parse().unwrap(),
-        latest: version,
-        serving: None,
         state: State::Active,
         update: UpdateStatus::Successful,
-        reserved_concurrency: None,
-        tags: Default::default(),
-        versions: Default::default(),
-        last_version: 0,
-        aliases: Default::default(),
-        provisioned: Default::default(),
-        attached: Default::default(),
-        isolation: Default::default(),
-        changed: 0,
+        ..Function::new(ACCOUNT.parse().unwrap(), name.parse().unwrap(), version)
     }
 }
 

@@ -424,29 +424,17 @@ pub(super) fn new_function(
     code: &CodeRef,
     tags: &BTreeMap<String, String>,
 ) -> Function {
+    let latest = FunctionVersion {
+        version: Version::Latest,
+        generation: 0,
+        config: config.clone(),
+        code: code.clone(),
+        last_modified: UnixMs(0),
+        revision_id: String::new(),
+    };
     Function {
-        account: account.clone(),
-        name: name.clone(),
-        latest: FunctionVersion {
-            version: Version::Latest,
-            generation: 0,
-            config: config.clone(),
-            code: code.clone(),
-            last_modified: UnixMs(0),
-            revision_id: String::new(),
-        },
-        serving: None,
-        state: State::Pending,
-        update: UpdateStatus::None,
-        reserved_concurrency: None,
         tags: tags.clone(),
-        versions: BTreeMap::new(),
-        last_version: 0,
-        aliases: BTreeMap::new(),
-        provisioned: BTreeMap::new(),
-        attached: Default::default(),
-        isolation: Default::default(),
-        changed: 0,
+        ..Function::new(account.clone(), name.clone(), latest)
     }
 }
 

@@ -333,15 +333,7 @@ pub(crate) fn account() -> AccountId {
 }
 
 pub(crate) fn code(byte: u8) -> CodeRef {
-    CodeRef {
-        digest: Digest(*BlobDigest::of(&content(byte)).as_bytes()),
-        size_bytes: 100,
-        unpacked_bytes: 0,
-        image: None,
-        signed: None,
-        kms_key: None,
-        machine_code: None,
-    }
+    CodeRef::archive(Digest(*BlobDigest::of(&content(byte)).as_bytes()), 100)
 }
 
 /// Returns the content of the blob of [`code`].

@@ -56,6 +56,19 @@ pub struct CodeRef {
 }
 
 impl CodeRef {
+    /// Returns a reference to a zip archive of which only the digest and the size are known.
+    pub fn archive(digest: Digest, size_bytes: u64) -> Self {
+        Self {
+            digest,
+            size_bytes,
+            unpacked_bytes: 0,
+            image: None,
+            signed: None,
+            kms_key: None,
+            machine_code: None,
+        }
+    }
+
     /// Returns AWS's `CodeSha256`: the digest in base64 for an archive, and in hexadecimal for an
     /// image.
     pub fn code_sha256(&self) -> String {
@@ -398,6 +411,27 @@ fn is_zero(n: &u64) -> bool {
 }
 
 impl Function {
+    /// Returns a pending function that has only `$LATEST`.
+    pub fn new(account: AccountId, name: FunctionName, latest: FunctionVersion) -> Self {
+        Self {
+            account,
+            name,
+            latest,
+            serving: None,
+            state: State::Pending,
+            update: UpdateStatus::None,
+            reserved_concurrency: None,
+            tags: BTreeMap::new(),
+            versions: BTreeMap::new(),
+            last_version: 0,
+            aliases: BTreeMap::new(),
+            provisioned: BTreeMap::new(),
+            attached: FunctionSettings::default(),
+            isolation: Isolation::default(),
+            changed: 0,
+        }
+    }
+
     /// Returns the key of a version's sandboxes.
     pub fn version_key(&self, version: &FunctionVersion) -> VersionKey {
         VersionKey {

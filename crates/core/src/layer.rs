@@ -394,13 +394,8 @@ mod tests {
             name: name.parse().unwrap(),
             version: 1,
             content: CodeRef {
-                digest: Digest([1; 32]),
-                size_bytes: 10,
                 unpacked_bytes,
-                image: None,
-                signed: None,
-                kms_key: None,
-                machine_code: None,
+                ..CodeRef::archive(Digest([1; 32]), 10)
             },
             description: LayerDescription::default(),
             created: UnixMs(0),

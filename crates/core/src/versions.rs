@@ -337,15 +337,7 @@ mod tests {
             version,
             generation: 1,
             config: FunctionConfig::with_defaults("role".into()),
-            code: CodeRef {
-                digest: Digest([0; 32]),
-                size_bytes: 1,
-                unpacked_bytes: 0,
-                image: None,
-                signed: None,
-                kms_key: None,
-                machine_code: None,
-            },
+            code: CodeRef::archive(Digest([0; 32]), 1),
             last_modified: UnixMs(0),
             revision_id: "r".into(),
         }
@@ -368,22 +360,13 @@ mod tests {
             state: State::Active,
             scaling: None,
         };
+        let (account, name) = ("123456789012".parse().unwrap(), "f".parse().unwrap());
         Function {
-            account: "123456789012".parse().unwrap(),
-            name: "f".parse().unwrap(),
-            latest: snapshot(Version::Latest),
-            serving: None,
             state: State::Active,
             update: UpdateStatus::Successful,
-            reserved_concurrency: None,
-            tags: BTreeMap::new(),
             versions: versions.iter().map(|n| (*n, published(n))).collect(),
             last_version: 9,
-            aliases: BTreeMap::new(),
-            provisioned: BTreeMap::new(),
-            attached: Default::default(),
-            isolation: Default::default(),
-            changed: 0,
+            ..Function::new(account, name, snapshot(Version::Latest))
         }
     }
 

@@ -93,15 +93,7 @@ impl ControllerClients {
             .put(futures::stream::iter(parts))
             .await
             .context("storing the package")?;
-        Ok(CodeRef {
-            digest: Digest(digest),
-            size_bytes,
-            unpacked_bytes: 0,
-            image: None,
-            signed: None,
-            kms_key: None,
-            machine_code: None,
-        })
+        Ok(CodeRef::archive(Digest(digest), size_bytes))
     }
 
     pub(crate) fn create(&self, name: &FunctionName, code: &CodeRef) -> ControlRequest {

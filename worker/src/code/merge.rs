@@ -165,13 +165,8 @@ mod tests {
     #[test]
     fn the_order_is_part_of_the_name() {
         let layer = |byte| CodeRef {
-            digest: Digest([byte; 32]),
-            size_bytes: 1,
             unpacked_bytes: 1,
-            image: None,
-            signed: None,
-            kms_key: None,
-            machine_code: None,
+            ..CodeRef::archive(Digest([byte; 32]), 1)
         };
         let (a, b) = (layer(1), layer(2));
         let ab = merged_digest(&[a.clone(), b.clone()]);

@@ -280,15 +280,7 @@ impl AutomaticInstaller {
     async fn download(&self, archive: &RuntimeArchive, file: &Path, part: &Path) -> io::Result<()> {
         let mut whole = tokio::fs::File::create(file).await?;
         for blob in &archive.parts {
-            let code = CodeRef {
-                digest: blob.digest,
-                size_bytes: blob.size_bytes,
-                unpacked_bytes: 0,
-                image: None,
-                signed: None,
-                kms_key: None,
-                machine_code: None,
-            };
+            let code = CodeRef::archive(blob.digest, blob.size_bytes);
             self.source
                 .fetch(&code, part)
                 .await

@@ -12,13 +12,8 @@ use crate::state::reply::Reply;
 
 fn image_code(byte: u8) -> CodeRef {
     CodeRef {
-        digest: Digest([byte; 32]),
-        size_bytes: 0,
-        unpacked_bytes: 0,
         image: Some("r.example.com/a:1".into()),
-        signed: None,
-        kms_key: None,
-        machine_code: None,
+        ..CodeRef::archive(Digest([byte; 32]), 0)
     }
 }
 

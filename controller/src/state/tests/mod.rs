@@ -34,15 +34,7 @@ pub(super) fn name(text: &str) -> FunctionName {
 }
 
 fn code(byte: u8) -> CodeRef {
-    CodeRef {
-        digest: Digest([byte; 32]),
-        size_bytes: u64::from(byte),
-        unpacked_bytes: 0,
-        image: None,
-        signed: None,
-        kms_key: None,
-        machine_code: None,
-    }
+    CodeRef::archive(Digest([byte; 32]), u64::from(byte))
 }
 
 pub(super) fn configured() -> State {
@@ -455,15 +447,7 @@ fn code_storage_is_counted_per_account() {
             account: account.parse().unwrap(),
             name: name(text),
             config,
-            code: CodeRef {
-                digest: Digest([9; 32]),
-                size_bytes: 600,
-                unpacked_bytes: 0,
-                image: None,
-                signed: None,
-                kms_key: None,
-                machine_code: None,
-            },
+            code: CodeRef::archive(Digest([9; 32]), 600),
             tags: BTreeMap::new(),
             code_signing: None,
             revision_id: "r".into(),

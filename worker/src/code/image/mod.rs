@@ -429,13 +429,8 @@ mod tests {
                 },
             };
             let code = CodeRef {
-                digest: image.digest,
-                size_bytes: 0,
-                unpacked_bytes: 0,
                 image: Some(format!("r.example.com/{name}:1")),
-                signed: None,
-                kms_key: None,
-                machine_code: None,
+                ..CodeRef::archive(image.digest, 0)
             };
             let blobs = layers.iter().map(|tar| (digest(tar), tar.clone()));
             self.packages.by_digest.extend(blobs);
