@@ -175,13 +175,8 @@ async fn download(
 /// Gives a complete backup its final name.
 pub(crate) fn rename_durably(temporary: &Path, file: &Path) -> anyhow::Result<()> {
     std::fs::rename(temporary, file).with_context(|| format!("writing {}", file.display()))?;
-    let dir = match file.parent() {
-        Some(dir) if !dir.as_os_str().is_empty() => dir,
-        _ => Path::new("."),
-    };
-    std::fs::File::open(dir)
-        .and_then(|dir| dir.sync_all())
-        .with_context(|| format!("syncing {}", dir.display()))
+    hearth_node::data_dir::sync_parent(file)
+        .with_context(|| format!("syncing the directory of {}", file.display()))
 }
 
 /// Creates a file that only its owner can read.
@@ -260,7 +255,7 @@ async fn leader(at: &MembersArgs) -> anyhow::Result<(String, members::Channel)> 
                 controller: Some(leader.addr),
                 ..at.clone()
             };
-            // If the leader is unreachable from here, fall back to the controller that responded.
+            // Harmless: if the leader is unreachable from here, the controller that responded is used.
             // Any controller can serve the backup, unless the blob store is shared.
             Ok(members::find(&at).await.unwrap_or((addr, channel)))
         }

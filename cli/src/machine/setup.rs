@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -10,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail, ensure};
 use hearth_controller::enrollment::{self, ROLES, SECRETS_FILE, SETTINGS_FILE};
 use hearth_node::NodeEnv;
-use hearth_node::data_dir::write_atomic;
+use hearth_node::data_dir::{entries, remove_path, write_atomic};
 use hearth_node::tls::{Credentials, NodeRole};
 use hearth_proto::internal::v1 as pb;
 use hearth_worker::sandbox::native::diagnose_host;
@@ -279,24 +278,8 @@ fn remove_files() -> anyhow::Result<()> {
     own_config_files().try_for_each(|path| remove(&path))
 }
 
-/// Lists a data directory, without the entry that an empty file system has.
-fn entries(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
-    let paths = fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.path()));
-    let paths: Vec<_> = paths.collect::<Result<_, _>>()?;
-    Ok(paths
-        .into_iter()
-        .filter(|p| !p.ends_with("lost+found"))
-        .collect())
-}
-
 fn remove(path: &Path) -> anyhow::Result<()> {
-    let removed = match fs::symlink_metadata(path) {
-        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
-        Ok(_) => fs::remove_file(path),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(error),
-    };
-    removed.with_context(|| format!("removing {}", path.display()))
+    remove_path(path).with_context(|| format!("removing {}", path.display()))
 }
 
 /// Creates a directory that all users can enter, whatever the umask is.

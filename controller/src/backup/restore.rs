@@ -9,7 +9,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use hearth_node::data_dir::{DataDir, DataDirError, DataDirOwner, RestoreMarker};
+use hearth_node::data_dir::{
+    DataDir, DataDirError, DataDirOwner, RestoreMarker, entries, remove_path,
+};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -222,23 +224,11 @@ fn append_chunk(path: &Path, chunk: &[u8]) -> io::Result<()> {
     file.write_all(chunk)
 }
 
-/// Lists a directory, without the entry that an empty file system has.
-fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let paths = fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.path()));
-    let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
-    paths.retain(|path| !path.ends_with("lost+found"));
-    Ok(paths)
-}
-
 /// Removes the contents of the directory. It was empty before, so everything in it is from this
 /// restore.
 fn clear(dir: &Path, existed: bool) -> io::Result<()> {
     for path in entries(dir)? {
-        if path.is_dir() {
-            fs::remove_dir_all(path)?;
-        } else {
-            fs::remove_file(path)?;
-        }
+        remove_path(&path)?;
     }
     if existed { Ok(()) } else { fs::remove_dir(dir) }
 }

@@ -86,17 +86,7 @@ fn lay_over(from: &Path, to: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn tree(dir: &Path, name: &str, files: &[(&str, &str)]) -> PathBuf {
-        let root = dir.join(name);
-        fs::create_dir(&root).unwrap();
-        for (path, content) in files {
-            let path = root.join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, content).unwrap();
-        }
-        root
-    }
+    use crate::test_support::tree;
 
     #[test]
     fn later_layers_lie_over_earlier_ones_whatever_was_there() {

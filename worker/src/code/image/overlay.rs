@@ -13,6 +13,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use hearth_node::data_dir::remove_path;
+
 /// The whiteout prefix. A file with this prefix removes the entry named by the rest of its name.
 pub(super) const WHITEOUT: &str = ".wh.";
 /// The name of an opaque whiteout, which removes the directory's content from the layers below.
@@ -75,12 +77,12 @@ impl LayerMerger {
         let entries = fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()?;
         if entries.iter().any(|entry| entry.file_name() == OPAQUE) {
             for entry in fs::read_dir(to)? {
-                remove(&entry?.path())?;
+                remove_path(&entry?.path())?;
             }
         }
         for entry in &entries {
             if let EntryKind::Whiteout(name) = entry_kind(&entry.file_name()) {
-                remove(&to.join(name))?;
+                remove_path(&to.join(name))?;
             }
         }
         for entry in &entries {
@@ -96,13 +98,13 @@ impl LayerMerger {
         if kind.is_dir() {
             let is_there = fs::symlink_metadata(target).is_ok_and(|meta| meta.is_dir());
             if !is_there {
-                remove(target)?;
+                remove_path(target)?;
                 fs::create_dir(target)?;
             }
             fs::set_permissions(target, entry.metadata()?.permissions())?;
             return self.lay_over(&entry.path(), target);
         }
-        remove(target)?;
+        remove_path(target)?;
         if kind.is_symlink() {
             return std::os::unix::fs::symlink(fs::read_link(entry.path())?, target);
         }
@@ -139,33 +141,13 @@ impl LayerMerger {
     }
 }
 
-/// Removes the file or directory at a path, if there is one.
-pub(super) fn remove(path: &Path) -> io::Result<()> {
-    match fs::symlink_metadata(path) {
-        Ok(meta) if meta.is_dir() => fs::remove_dir_all(path),
-        Ok(_) => fs::remove_file(path),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(error),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
     use std::os::unix::fs::symlink;
 
     use super::*;
-
-    fn tree(dir: &Path, name: &str, files: &[(&str, &str)]) -> std::path::PathBuf {
-        let root = dir.join(name);
-        fs::create_dir(&root).unwrap();
-        for (path, content) in files {
-            let path = root.join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, content).unwrap();
-        }
-        root
-    }
+    use crate::test_support::tree;
 
     fn files(root: &Path, below: &str, found: &mut BTreeMap<String, String>) {
         for entry in fs::read_dir(root.join(below)).unwrap() {

@@ -6,6 +6,8 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use hearth_node::data_dir::remove_path;
+
 use crate::sandbox::hosts;
 
 /// The directories in which files are mounted or written, each after its parent. They must be real
@@ -23,7 +25,7 @@ pub(super) fn create_directories(root: &Path, names: &[&str]) -> io::Result<()> 
     for name in names {
         let path = root.join(name);
         if !kind(&path)?.is_some_and(|kind| kind.is_dir()) {
-            super::overlay::remove(&path)?;
+            remove_path(&path)?;
             fs::create_dir(&path)?;
             fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
         }
@@ -39,7 +41,7 @@ pub(super) fn add_missing_files(root: &Path) -> io::Result<()> {
     // have a symbolic link there, or nothing.
     let resolv_conf = root.join("etc/resolv.conf");
     if !kind(&resolv_conf)?.is_some_and(|kind| kind.is_file()) {
-        super::overlay::remove(&resolv_conf)?;
+        remove_path(&resolv_conf)?;
         fs::write(&resolv_conf, "")?;
     }
     complete_hosts(&root.join("etc"))
@@ -67,7 +69,7 @@ fn complete_hosts(etc: &Path) -> io::Result<()> {
     // Write a new file instead of editing this one, because it is a hard link that is shared with
     // the layer.
     let new = etc.join(".hosts.hearth");
-    super::overlay::remove(&new)?;
+    remove_path(&new)?;
     fs::write(&new, own)?;
     fs::set_permissions(&new, fs::Permissions::from_mode(0o644))?;
     fs::rename(&new, &path)
