@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt};
 use hearth_core::ids::{self, AccountId};
 use hearth_core::{Error, ErrorCode};
 use hearth_proto::ResponseStream;
@@ -14,7 +14,7 @@ use pb::put_blob_request::Part;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::blobs::shares::{NewBlob, RunningUpload, ShareError, UploadShares};
-use crate::blobs::{BlobError, BlobStore, BlobStream, Digest};
+use crate::blobs::{BlobError, BlobStore, Digest, received};
 use crate::machine::ReplicatedState;
 use crate::raft::Consensus;
 
@@ -80,7 +80,7 @@ impl Blobs for BlobsService {
         };
         let digest = digest(&start.sha256)?;
         let _upload = self.admit(&start, digest)?;
-        let stored = self.store.put_stream(digest, chunks(digest, parts)).await;
+        let stored = self.store.put_stream(digest, received(digest, parts)).await;
         stored.map_err(|error| status(&error))?;
         Ok(Response::new(pb::PutBlobReply {}))
     }
@@ -107,26 +107,6 @@ impl Blobs for BlobsService {
         let present = present.map_err(|error| status(&error))?;
         Ok(Response::new(pb::HasBlobReply { present }))
     }
-}
-
-/// Returns the content chunks that follow the start message of an upload. A truncated upload ends
-/// in an error, so that no part of it is stored.
-fn chunks(digest: Digest, parts: Streaming<pb::PutBlobRequest>) -> BlobStream {
-    stream::try_unfold(parts, move |mut parts| async move {
-        let interrupted = |source: Status| BlobError::Io {
-            action: "receive",
-            digest,
-            source: source.into(),
-        };
-        match parts.message().await.map_err(interrupted)? {
-            None => Ok(None),
-            Some(pb::PutBlobRequest {
-                part: Some(Part::Chunk(chunk)),
-            }) => Ok(Some((chunk, parts))),
-            Some(_) => Err(interrupted(Status::invalid_argument("a chunk is missing"))),
-        }
-    })
-    .boxed()
 }
 
 fn status(error: &BlobError) -> Status {

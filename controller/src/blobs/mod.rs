@@ -29,6 +29,7 @@ pub use replicated::{BlobPeers, ReplicatedBlobs};
 pub(crate) use s3::OWNER;
 pub use s3::{ObjectBlobs, S3Options};
 pub use service::BlobPeerService;
+pub(crate) use service::received;
 use sha2::{Digest as _, Sha256};
 
 /// Largest accepted blob, bytes. It covers AWS's limit for an unzipped deployment package, 250 MB

@@ -137,7 +137,7 @@ impl BlobPeer for BlobPeerService {
 
 /// Returns the content chunks that follow the start message of an upload. An incomplete upload ends
 /// in an error, so that no part of it is stored.
-fn received(digest: Digest, parts: Streaming<pb::PutBlobRequest>) -> BlobStream {
+pub(crate) fn received(digest: Digest, parts: Streaming<pb::PutBlobRequest>) -> BlobStream {
     use pb::put_blob_request::Part;
     stream::try_unfold(parts, move |mut parts| async move {
         let interrupted = |source: Status| BlobError::Io {

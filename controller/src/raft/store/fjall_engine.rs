@@ -18,11 +18,25 @@ const CACHE_BYTES: u64 = 8 * 1024 * 1024;
 const MEMTABLE_BYTES: u64 = 8 * 1024 * 1024;
 /// Maximum total size of fjall's journals, bytes. At this size, fjall flushes memtables so that it
 /// can delete journals.
-pub(super) const JOURNAL_BYTES: u64 = 128 * 1024 * 1024;
+const JOURNAL_BYTES: u64 = 128 * 1024 * 1024;
 /// Number of fjall's worker threads. In fjall 3.1, a worker that rotates a memtable blocks until
 /// there is room in a queue that only workers drain, so a single worker would deadlock. Each of the
 /// two keyspaces may block one worker, and the third keeps draining the queue.
-pub(super) const WORKERS: usize = 3;
+const WORKERS: usize = 3;
+
+/// Opens or creates a database in `dir`. Blocks.
+pub(super) fn open_database(dir: &Path, cache_bytes: u64) -> io::Result<Database> {
+    fs::create_dir_all(dir)?;
+    Database::builder(dir)
+        .cache_size(cache_bytes)
+        .max_journaling_size(JOURNAL_BYTES)
+        .worker_threads(WORKERS)
+        // Disable fjall's automatic journal persistence, because the caller decides when to
+        // sync.
+        .manual_journal_persist(true)
+        .open()
+        .map_err(to_io_error)
+}
 
 /// An open fjall database that stores a Raft log.
 pub(crate) struct FjallEngine {
@@ -34,16 +48,7 @@ pub(crate) struct FjallEngine {
 impl FjallEngine {
     /// Opens or creates the database in `dir`. Blocks.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
-        fs::create_dir_all(dir)?;
-        let db = Database::builder(dir)
-            .cache_size(CACHE_BYTES)
-            .max_journaling_size(JOURNAL_BYTES)
-            .worker_threads(WORKERS)
-            // Disable fjall's automatic journal persistence, because the log writer decides when to
-            // sync.
-            .manual_journal_persist(true)
-            .open()
-            .map_err(to_io_error)?;
+        let db = open_database(dir, CACHE_BYTES)?;
         let options = || KeyspaceCreateOptions::default().max_memtable_size(MEMTABLE_BYTES);
         let engine = Self {
             log: db.keyspace("log", options).map_err(to_io_error)?,

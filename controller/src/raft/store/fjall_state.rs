@@ -1,6 +1,6 @@
 //! The database of a state machine on disk, based on fjall (ADR 50).
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::{io, iter};
@@ -11,7 +11,7 @@ use fjall::{
 };
 use hearth_core::messages::PAYLOAD_TABLE;
 
-use super::fjall_engine::{JOURNAL_BYTES, WORKERS, to_io_error};
+use super::fjall_engine::{open_database, to_io_error};
 use crate::raft::storage::{StateChange, StateEngine, StateEntries, StateScan, StateView};
 
 /// Size of the block cache, bytes.
@@ -54,14 +54,7 @@ struct FjallView {
 impl FjallState {
     /// Opens or creates the database in `dir`. Blocks.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
-        fs::create_dir_all(dir)?;
-        let db = Database::builder(dir)
-            .cache_size(CACHE_BYTES)
-            .max_journaling_size(JOURNAL_BYTES)
-            .worker_threads(WORKERS)
-            .manual_journal_persist(true)
-            .open()
-            .map_err(to_io_error)?;
+        let db = open_database(dir, CACHE_BYTES)?;
         // Filters and block indexes are read in parts through the cache, so that memory does not
         // grow with the data. The first level is no exception: fjall moves tables of ascending keys
         // to the last level unchanged, and an import writes only such tables.
