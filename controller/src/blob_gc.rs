@@ -1,7 +1,6 @@
 //! Garbage collection of unreferenced blobs: its schedule, and the check that this cluster owns the
 //! blobs. `blobs::gc` chooses the blobs.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -11,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, debug_span};
 
 use crate::api::backup::RunningBackup;
-use crate::blobs::{BlobError, BlobStore, Digest, OWNER, ObjectBlobs, gc};
+use crate::blobs::{BlobError, BlobStore, OWNER, ObjectBlobs, gc};
 use crate::machine::ReplicatedState;
 use crate::metrics::ControllerMetrics;
 use crate::raft::Consensus;
@@ -107,10 +106,6 @@ impl BlobCollector {
             if self.backups.holds_blobs(self.clock.monotonic_ms()) {
                 return Err(failed("a backup is being taken".into()));
             }
-            let digests: BTreeSet<Digest> = digests
-                .into_iter()
-                .map(|digest| Digest::from_bytes(digest.0))
-                .collect();
             Ok(digests)
         };
         let collected = gc::collect(&*self.store, referenced, now, self.grace).await?;

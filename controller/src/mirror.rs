@@ -112,9 +112,7 @@ impl MirrorState {
 
 /// Returns the digests of the blobs that functions reference, as far as this node knows.
 pub(crate) fn referenced_blobs(consensus: &Consensus<ReplicatedState>) -> BTreeSet<Digest> {
-    let digests = consensus.read(|m| m.state().digests());
-    let digests = digests.into_iter();
-    digests.map(|d| Digest::from_bytes(d.0)).collect()
+    consensus.read(|m| m.state().digests())
 }
 
 /// Queries controllers for their blob copies before a membership change.
@@ -152,7 +150,7 @@ impl ReplicaChecker {
         let channel = self.controllers.channel(addr);
         let request = pb::HasBlobRequest {
             cluster_id: self.cluster_id.clone(),
-            sha256: digest.as_bytes().to_vec().into(),
+            sha256: digest.0.to_vec().into(),
         };
         Box::pin(async move {
             let Ok(channel) = channel else {

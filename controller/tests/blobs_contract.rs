@@ -415,7 +415,7 @@ async fn a_controller_hands_out_what_the_shared_store_has() {
     let mut client = BlobPeerClient::new(PlainDialer.dial(&address).unwrap());
     let expected = |digest: Digest| pb::GetBlobRequest {
         cluster_id: "c".to_owned(),
-        sha256: Bytes::copy_from_slice(digest.as_bytes()),
+        sha256: Bytes::copy_from_slice(&digest.0),
     };
     let chunks = client
         .get_blob(expected(digest))

@@ -28,7 +28,7 @@ use crate::backup::{
     self, BackupParts, ChunkStream, Inventory, MetadataSnapshot, StorageClient, StorageStatus,
     error_chain,
 };
-use crate::blobs::{BlobStore, Digest};
+use crate::blobs::BlobStore;
 use crate::keys::KeyKeeper;
 use crate::machine::ReplicatedState;
 use crate::messages::log::MessageLog;
@@ -239,7 +239,7 @@ impl BackupService {
         let term = self.consensus.leadership().term;
         self.consensus.read(|machine| {
             let functions = &machine.state().functions;
-            let blobs = machine.state().blobs().into_iter();
+            let blobs = machine.state().blobs();
             let segments = machine.state().segment_blobs().into_iter();
             // Take a copy of the state and serialize it later, so that commands can be applied
             // during the serialization.
@@ -258,10 +258,8 @@ impl BackupService {
                 functions: functions.iter().count() as u64,
                 metadata,
                 documents: machine.state().documents.clone(),
-                segments: segments.map(|(d, _)| Digest::from_bytes(d.0)).collect(),
-                blobs: blobs
-                    .map(|(d, bytes)| (Digest::from_bytes(d.0), bytes))
-                    .collect(),
+                segments: segments.map(|(digest, _)| digest).collect(),
+                blobs,
             }
         })
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt};
-use hearth_core::ids::{self, AccountId};
+use hearth_core::ids::AccountId;
 use hearth_core::{Error, ErrorCode};
 use hearth_proto::ResponseStream;
 use hearth_proto::internal::v1 as pb;
@@ -45,7 +45,7 @@ impl BlobsService {
         let referenced = self.consensus.read(|m| m.state().code_blobs(&account));
         let blob = NewBlob {
             account: &account,
-            digest: Some(ids::Digest(*digest.as_bytes())),
+            digest: Some(digest),
             bytes: start.size_bytes,
         };
         match shares.admit(blob, referenced) {
@@ -62,7 +62,7 @@ impl BlobsService {
 fn digest(sha256: &[u8]) -> Result<Digest, Status> {
     let bytes = sha256.try_into();
     bytes
-        .map(Digest::from_bytes)
+        .map(Digest)
         .map_err(|_| Status::invalid_argument("a SHA-256 has 32 bytes"))
 }
 

@@ -16,7 +16,7 @@ use hearth_node::random::SharedRandom;
 
 use super::environments::SecretCipher;
 use super::page::PageBudget;
-use crate::blobs::{self, BlobStore};
+use crate::blobs::BlobStore;
 use crate::machine::ReplicatedState;
 use crate::metrics::ControllerMetrics;
 use crate::raft::{Consensus, ProposeError, ReadError};
@@ -89,7 +89,6 @@ impl Operations {
     /// disappear before the commit, because garbage collection skips recently stored blobs.
     async fn check_code(&self, command: &Command) -> Result<()> {
         for digest in referenced_blobs(command) {
-            let digest = blobs::Digest::from_bytes(digest.0);
             match self.blobs.exists(digest).await {
                 Ok(true) => {}
                 Ok(false) => {

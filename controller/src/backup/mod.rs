@@ -175,14 +175,15 @@ impl Member {
         Self {
             path: format!("{BLOBS}{digest}"),
             bytes,
-            sha256: digest.to_hex(),
+            sha256: digest.to_string(),
         }
     }
 
     /// Returns the blob's digest if this tar member is a blob, or `None` otherwise.
     fn digest(&self) -> Option<Digest> {
-        let digest = Digest::from_hex(self.path.strip_prefix(BLOBS)?)?;
-        (digest.to_hex() == self.sha256).then_some(digest)
+        // Harmless: a member with another name is not a blob.
+        let digest: Digest = self.path.strip_prefix(BLOBS)?.parse().ok()?;
+        (digest.to_string() == self.sha256).then_some(digest)
     }
 }
 
@@ -496,12 +497,12 @@ mod tests {
     #[tokio::test]
     async fn later_formats_and_altered_members_are_rejected() {
         let (_dir, path, good) = backup(&CODES).await;
-        let text = br#""format_version": 2"#;
+        let text = br#""format_version": "#;
         let at = good.windows(text.len()).position(|w| w == text).unwrap();
         let mut later = good.clone();
-        later[at + text.len() - 1] = b'3';
+        later[at + text.len()] = b'9';
         let error = checked(&path, &signed(later)).await.unwrap_err();
-        assert!(matches!(error, VerifyError::Format(3)), "{error}");
+        assert!(matches!(error, VerifyError::Format(9)), "{error}");
 
         let mut other = good.clone();
         let blob = good.windows(5).rposition(|w| w == b"a zip").unwrap();

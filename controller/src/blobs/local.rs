@@ -56,7 +56,7 @@ impl LocalBlobs {
     }
 
     fn path(&self, digest: Digest) -> PathBuf {
-        let hex = digest.to_hex();
+        let hex = digest.to_string();
         self.dir.join(&hex[..2]).join(&hex[2..])
     }
 
@@ -96,7 +96,7 @@ impl LocalBlobs {
     }
 
     fn quarantine(&self, digest: Digest) {
-        let aside = self.dir.join(QUARANTINE).join(digest.to_hex());
+        let aside = self.dir.join(QUARANTINE).join(digest.to_string());
         tracing::error!(%digest, "a blob is corrupted; it is moved aside");
         if let Err(error) = fs::rename(self.path(digest), aside) {
             tracing::error!(%digest, %error, "a corrupted blob cannot be moved aside");
@@ -119,7 +119,7 @@ impl LocalBlobs {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                     meta => meta?,
                 };
-                if let Some(digest) = Digest::from_hex(&name) {
+                if let Ok(digest) = name.parse() {
                     found.push(BlobInfo {
                         digest,
                         length: meta.len(),

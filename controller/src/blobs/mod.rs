@@ -24,13 +24,13 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
+pub use hearth_core::ids::Digest;
 pub use local::LocalBlobs;
 pub use replicated::{BlobPeers, ReplicatedBlobs};
 pub(crate) use s3::OWNER;
 pub use s3::{ObjectBlobs, S3Options};
 pub use service::BlobPeerService;
 pub(crate) use service::received;
-use sha2::{Digest as _, Sha256};
 
 /// Largest accepted blob, bytes. It covers AWS's limit for an unzipped deployment package, 250 MB
 /// (262,144,000 bytes), and therefore any zipped package.
@@ -41,54 +41,6 @@ pub const CHUNK_BYTES: usize = 128 * 1024;
 
 /// A stream of blob content. An error item ends the stream.
 pub type BlobStream = Pin<Box<dyn Stream<Item = Result<Bytes, BlobError>> + Send>>;
-
-/// The SHA-256 of a blob's content, which is the blob's name.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Digest([u8; 32]);
-
-impl Digest {
-    /// Returns the digest of `content`.
-    pub fn of(content: &[u8]) -> Self {
-        Self(Sha256::digest(content).into())
-    }
-
-    /// Creates a digest from its 32 bytes.
-    pub const fn from_bytes(bytes: [u8; 32]) -> Self {
-        Self(bytes)
-    }
-
-    /// Returns the 32 bytes.
-    pub const fn as_bytes(&self) -> &[u8; 32] {
-        &self.0
-    }
-
-    /// Reads a digest from 64 lower-case hexadecimal digits.
-    pub fn from_hex(text: &str) -> Option<Self> {
-        if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
-            return None;
-        }
-        let mut bytes = [0; 32];
-        hex::decode_to_slice(text, &mut bytes).ok()?;
-        Some(Self(bytes))
-    }
-
-    /// Returns the digest as 64 lower-case hexadecimal digits.
-    pub fn to_hex(&self) -> String {
-        hex::encode(self.0)
-    }
-}
-
-impl fmt::Display for Digest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.to_hex())
-    }
-}
-
-impl fmt::Debug for Digest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Digest({self})")
-    }
-}
 
 /// A blob in a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

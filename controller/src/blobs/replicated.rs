@@ -103,7 +103,7 @@ impl ReplicatedBlobs {
     }
 
     fn sha256(digest: Digest) -> Bytes {
-        Bytes::copy_from_slice(digest.as_bytes())
+        Bytes::copy_from_slice(&digest.0)
     }
 
     /// Streams this controller's copy to one peer.

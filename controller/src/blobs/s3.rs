@@ -146,7 +146,7 @@ impl ObjectBlobs {
     }
 
     fn key(&self, digest: Digest) -> Path {
-        let hex = digest.to_hex();
+        let hex = digest.to_string();
         self.prefix.clone().join(&hex[..2]).join(&hex[2..])
     }
 
@@ -155,7 +155,8 @@ impl ObjectBlobs {
             .prefix_match(&self.prefix)?
             .map(|part| part.as_ref().to_owned())
             .collect();
-        Digest::from_hex(&parts.concat())
+        // Harmless: an object with another name is not a blob.
+        parts.concat().parse().ok()
     }
 
     /// Uploads a blob in parts. After any failure nothing of it stays visible.

@@ -69,7 +69,7 @@ impl BlobPeerService {
         let bytes = sha256.try_into().map_err(|_| {
             error_status(ErrorCode::InvalidParameterValue, "a SHA-256 has 32 bytes")
         })?;
-        Ok(Digest::from_bytes(bytes))
+        Ok(Digest(bytes))
     }
 }
 
@@ -103,7 +103,7 @@ impl BlobPeer for BlobPeerService {
         let message = request.into_inner();
         let digest = self.check(&message.cluster_id, &message.sha256)?;
         if let Some(consensus) = &self.consensus {
-            let access = WorkerAccess::Blob(hearth_core::ids::Digest(*digest.as_bytes()));
+            let access = WorkerAccess::Blob(digest);
             authorize(consensus, worker, access).await?;
         } else if worker.is_some() {
             return Err(Status::permission_denied(

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use hearth_core::account::AccountRecord;
 use hearth_core::bounded::cache::{Cache, Weighter};
-use hearth_core::ids::{self, AccountId};
+use hearth_core::ids::AccountId;
 use hearth_core::logs::LogGroup;
 use hearth_core::store::{
     Blob, DocumentContent, DocumentQuery, DocumentType as _, DocumentWrite, JsonBody, Key,
@@ -75,13 +75,13 @@ pub(crate) struct SegmentStore {
     full_accounts: Mutex<BTreeSet<AccountId>>,
 }
 
-type IndexCache = Cache<ids::Digest, Arc<SegmentIndex>, CACHE_BYTES, IndexBytes>;
+type IndexCache = Cache<Digest, Arc<SegmentIndex>, CACHE_BYTES, IndexBytes>;
 
 #[derive(Clone, Default)]
 struct IndexBytes;
 
-impl Weighter<ids::Digest, Arc<SegmentIndex>> for IndexBytes {
-    fn weight(&self, _: &ids::Digest, index: &Arc<SegmentIndex>) -> u64 {
+impl Weighter<Digest, Arc<SegmentIndex>> for IndexBytes {
+    fn weight(&self, _: &Digest, index: &Arc<SegmentIndex>) -> u64 {
         let entries = index.entries.iter();
         let sizes = entries
             .map(|one| ENTRY_BYTES + one.key.len() + one.label.len() + size_of_val(&one.ids[..]));
@@ -101,8 +101,7 @@ fn document_kind(kind: SegmentKind) -> &'static str {
 
 fn document_key(kind: SegmentKind, info: &SegmentInfo) -> Key {
     let prefix = if info.bytes < FULL_BYTES { SMALL } else { "" };
-    let digest = Digest::from_bytes(info.digest.0);
-    Key::new(document_kind(kind), format!("{prefix}{digest}"))
+    Key::new(document_kind(kind), format!("{prefix}{}", info.digest))
 }
 
 fn unavailable(error: impl std::fmt::Display) -> Status {
@@ -248,11 +247,7 @@ impl SegmentStore {
     }
 
     async fn content(&self, info: &SegmentInfo) -> Result<Bytes, Status> {
-        read_blob(
-            &*self.blobs,
-            self.blobs.get(Digest::from_bytes(info.digest.0)),
-        )
-        .await
+        read_blob(&*self.blobs, self.blobs.get(info.digest)).await
     }
 
     async fn index(
@@ -279,8 +274,7 @@ impl SegmentStore {
             return Ok(index);
         }
         let start = read_blob(&*self.blobs, async {
-            let digest = Digest::from_bytes(info.digest.0);
-            let (mut chunks, mut start) = (self.blobs.get_stream(digest).await?, Vec::new());
+            let (mut chunks, mut start) = (self.blobs.get_stream(info.digest).await?, Vec::new());
             while segment::index_end(&start).is_none_or(|end| start.len() < end)
                 && let Some(chunk) = chunks.try_next().await?
             {
@@ -311,7 +305,7 @@ impl SegmentStore {
         let index = index.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let entries = || index.entries.iter();
         let info = SegmentInfo {
-            digest: ids::Digest(*digest.as_bytes()),
+            digest,
             stored_bytes: content.len() as u64,
             bytes: entries().fold(0, |sum, one| one.bytes.saturating_add(sum)),
             first_ms: entries().map(|one| one.first_ms).min().unwrap_or(0),

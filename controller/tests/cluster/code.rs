@@ -11,7 +11,7 @@ use crate::harness::Cluster;
 
 fn put(digest: Digest, content: &[u8]) -> Vec<pb::PutBlobRequest> {
     let start = Part::Start(pb::BlobStart {
-        sha256: Bytes::copy_from_slice(digest.as_bytes()),
+        sha256: Bytes::copy_from_slice(&digest.0),
         ..pb::BlobStart::default()
     });
     let chunks = content.chunks(100_000).map(Bytes::copy_from_slice);
@@ -32,7 +32,7 @@ async fn code_put_through_one_controller_is_read_from_any() {
         .await
         .unwrap();
     let expected = pb::GetBlobRequest {
-        sha256: Bytes::copy_from_slice(digest.as_bytes()),
+        sha256: Bytes::copy_from_slice(&digest.0),
         ..pb::GetBlobRequest::default()
     };
     for id in 1..=3 {
@@ -48,7 +48,7 @@ async fn code_put_through_one_controller_is_read_from_any() {
     let rejected = first.put(tokio_stream::iter(put(other, &content))).await;
     assert_eq!(rejected.unwrap_err().code(), Code::InvalidArgument);
     let missing = pb::GetBlobRequest {
-        sha256: Bytes::copy_from_slice(other.as_bytes()),
+        sha256: Bytes::copy_from_slice(&other.0),
         ..pb::GetBlobRequest::default()
     };
     assert_eq!(first.get(missing).await.unwrap_err().code(), Code::NotFound);

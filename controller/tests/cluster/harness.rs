@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use hearth_controller::blobs::Digest as BlobDigest;
 use hearth_controller::{Controller, NodeEnv, Options};
 use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_core::error::{Error, Result};
@@ -289,7 +288,7 @@ impl Cluster {
 
     /// Returns the path at which a controller stores the blob of [`code`].
     pub(crate) fn blob_path(&self, id: u64, byte: u8) -> PathBuf {
-        let digest = BlobDigest::of(&content(byte)).to_hex();
+        let digest = Digest::of(&content(byte)).to_string();
         let blobs = self.dirs[&id].path().join("data/blobs");
         blobs.join(&digest[..2]).join(&digest[2..])
     }
@@ -333,7 +332,7 @@ pub(crate) fn account() -> AccountId {
 }
 
 pub(crate) fn code(byte: u8) -> CodeRef {
-    CodeRef::archive(Digest(*BlobDigest::of(&content(byte)).as_bytes()), 100)
+    CodeRef::archive(Digest::of(&content(byte)), 100)
 }
 
 /// Returns the content of the blob of [`code`].

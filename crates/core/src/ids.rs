@@ -6,6 +6,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 use time::OffsetDateTime;
 use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
@@ -249,6 +250,11 @@ impl MonotonicMs {
 }
 
 impl Digest {
+    /// Returns the digest of `content`.
+    pub fn of(content: &[u8]) -> Self {
+        Self(Sha256::digest(content).into())
+    }
+
     /// Returns the digest in base64, as in AWS's `CodeSha256`.
     pub fn base64(&self) -> String {
         const LETTERS: &[u8; 64] =
