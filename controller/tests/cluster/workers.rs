@@ -30,6 +30,23 @@ pub(crate) async fn active(cluster: &Cluster, id: u64, name: &str) {
     .await;
 }
 
+/// Creates an active function with reserved concurrency, and returns its pool.
+async fn create_reserved(cluster: &Cluster, name: &str, reserved: u32) -> PoolKey {
+    cluster.function(1, &create(name)).await;
+    active(cluster, 1, name).await;
+    cluster.function(1, &reserve(name, Some(reserved))).await;
+    reserved_pool(name)
+}
+
+/// Requests permits for the function `f` until the worker holds that many.
+async fn request_until_granted(cluster: &Cluster, worker: &ScriptedWorker, permits: u32) {
+    until("the grant", async || {
+        need(cluster, 1, "f", permits, &[]).await;
+        (worker.ceiling(&reserved_pool("f")) == permits).then_some(())
+    })
+    .await;
+}
+
 pub(crate) async fn need(
     cluster: &Cluster,
     id: u64,
@@ -147,15 +164,8 @@ async fn capacity_is_granted_up_to_the_limit_and_not_beyond() {
 async fn an_idle_permit_moves_away_from_a_worker_that_does_not_keep_up() {
     let cluster = Cluster::start(1).await;
     let first = ScriptedWorker::start(&cluster, 11, 1).await;
-    cluster.function(1, &create("f")).await;
-    active(&cluster, 1, "f").await;
-    cluster.function(1, &reserve("f", Some(1))).await;
-    let pool = reserved_pool("f");
-    until("the permit at the first worker", async || {
-        need(&cluster, 1, "f", 1, &[]).await;
-        (first.ceiling(&pool) == 1).then_some(())
-    })
-    .await;
+    let pool = create_reserved(&cluster, "f", 1).await;
+    request_until_granted(&cluster, &first, 1).await;
     let second = ScriptedWorker::start(&cluster, 12, 1).await;
     let request = pb::NeedCapacityRequest {
         version: String::new(),
@@ -181,9 +191,7 @@ async fn the_only_permit_goes_to_the_preferred_worker_and_moves_only_for_an_idle
     let cluster = Cluster::start(1).await;
     let first = ScriptedWorker::start(&cluster, 11, 1).await;
     let second = ScriptedWorker::start(&cluster, 12, 1).await;
-    cluster.function(1, &create("f")).await;
-    active(&cluster, 1, "f").await;
-    cluster.function(1, &reserve("f", Some(1))).await;
+    create_reserved(&cluster, "f", 1).await;
     for (preferred, only_preferred, holder) in [(12, false, 12), (11, false, 12), (11, true, 11)] {
         let request = pb::NeedCapacityRequest {
             gateway_id: 5,
@@ -212,10 +220,7 @@ async fn a_permit_on_its_way_to_another_worker_is_waited_for() {
     let first = ScriptedWorker::start(&cluster, 11, 1).await;
     let second = ScriptedWorker::start(&cluster, 12, 1).await;
     for name in ["f", "g", "h"] {
-        cluster.function(1, &create(name)).await;
-        active(&cluster, 1, name).await;
-        cluster.function(1, &reserve(name, Some(1))).await;
-        let pool = reserved_pool(name);
+        let pool = create_reserved(&cluster, name, 1).await;
         let holder = until("the permit at a worker", async || {
             need(&cluster, 1, name, 1, &[]).await;
             let mut workers = [(11, &first), (12, &second)].into_iter();
@@ -256,9 +261,7 @@ async fn a_grant_that_has_not_arrived_is_waited_for() {
     })
     .await;
     let worker = ScriptedWorker::start(&cluster, 11, 1).await;
-    cluster.function(1, &create("f")).await;
-    active(&cluster, 1, "f").await;
-    cluster.function(1, &reserve("f", Some(1))).await;
+    create_reserved(&cluster, "f", 1).await;
     worker.known().ignored_grants = Some(0);
     let is_resent = until("the grant is sent again", async || {
         (worker.known().ignored_grants > Some(1)).then_some(())
@@ -278,15 +281,8 @@ async fn a_grant_that_has_not_arrived_is_waited_for() {
 async fn a_holder_that_lost_its_connection_is_waited_for() {
     let cluster = Cluster::start(1).await;
     let worker = ScriptedWorker::start(&cluster, 11, 1).await;
-    cluster.function(1, &create("f")).await;
-    active(&cluster, 1, "f").await;
-    cluster.function(1, &reserve("f", Some(1))).await;
-    let pool = reserved_pool("f");
-    until("the grant", async || {
-        need(&cluster, 1, "f", 1, &[]).await;
-        (worker.ceiling(&pool) == 1).then_some(())
-    })
-    .await;
+    create_reserved(&cluster, "f", 1).await;
+    request_until_granted(&cluster, &worker, 1).await;
     drop(worker);
     until("the end of the session", async || {
         let page = cluster.admin_page(1, "/metrics").await;
@@ -307,10 +303,7 @@ async fn a_pool_is_spread_over_two_workers() {
         ScriptedWorker::start(&cluster, 11, 1).await,
         ScriptedWorker::start(&cluster, 12, 1).await,
     ];
-    cluster.function(1, &create("f")).await;
-    active(&cluster, 1, "f").await;
-    cluster.function(1, &reserve("f", Some(10))).await;
-    let pool = reserved_pool("f");
+    let pool = create_reserved(&cluster, "f", 10).await;
     until("both workers with permits", async || {
         let response = need(&cluster, 1, "f", 4, &[]).await;
         let has_both = workers.iter().all(|w| w.ceiling(&pool) > 0);
@@ -327,15 +320,8 @@ async fn a_pool_is_spread_over_two_workers() {
 async fn a_lowered_limit_is_asked_back_from_the_worker() {
     let cluster = Cluster::start(1).await;
     let worker = ScriptedWorker::start(&cluster, 11, 1).await;
-    cluster.function(1, &create("f")).await;
-    active(&cluster, 1, "f").await;
-    cluster.function(1, &reserve("f", Some(8))).await;
-    let pool = reserved_pool("f");
-    until("the grant", async || {
-        need(&cluster, 1, "f", 8, &[]).await;
-        (worker.ceiling(&pool) == 8).then_some(())
-    })
-    .await;
+    let pool = create_reserved(&cluster, "f", 8).await;
+    request_until_granted(&cluster, &worker, 8).await;
     assert!(worker.acquire(&pool));
     cluster.function(1, &reserve("f", Some(3))).await;
     until("the lower ceiling", async || {
@@ -359,15 +345,8 @@ async fn an_older_incarnation_of_a_worker_is_sent_away_for_good() {
 async fn a_forgotten_workers_permits_go_to_another() {
     let cluster = Cluster::start(1).await;
     let dead = ScriptedWorker::start(&cluster, 11, 1).await;
-    cluster.function(1, &create("f")).await;
-    active(&cluster, 1, "f").await;
-    cluster.function(1, &reserve("f", Some(1))).await;
-    let pool = reserved_pool("f");
-    until("the grant", async || {
-        need(&cluster, 1, "f", 1, &[]).await;
-        (dead.ceiling(&pool) == 1).then_some(())
-    })
-    .await;
+    let pool = create_reserved(&cluster, "f", 1).await;
+    request_until_granted(&cluster, &dead, 1).await;
     drop(dead);
     let living = ScriptedWorker::start(&cluster, 12, 1).await;
     let response = tokio::time::timeout(Duration::from_secs(10), need(&cluster, 1, "f", 1, &[11]));
@@ -397,19 +376,10 @@ async fn the_permits_of_a_worker_that_leaves_go_to_another_at_once() {
     cluster.function(1, &request).await;
     active(&cluster, 1, "f").await;
     cluster.function(1, &reserve("f", Some(1))).await;
-    let pool = reserved_pool("f");
-    until("the grant", async || {
-        need(&cluster, 1, "f", 1, &[]).await;
-        (leaving.ceiling(&pool) == 1).then_some(())
-    })
-    .await;
+    request_until_granted(&cluster, &leaving, 1).await;
     leaving.leave().await;
     let staying = ScriptedWorker::start(&cluster, 12, 1).await;
-    until("the permit at the other worker", async || {
-        need(&cluster, 1, "f", 1, &[]).await;
-        (staying.ceiling(&pool) == 1).then_some(())
-    })
-    .await;
+    request_until_granted(&cluster, &staying, 1).await;
 }
 
 /// A silent worker's permits are reclaimed too, but only when it can no longer be using them: after
@@ -432,11 +402,7 @@ async fn a_silent_workers_permits_go_to_another_when_it_must_have_stopped() {
     active(&cluster, 1, "f").await;
     cluster.function(1, &reserve("f", Some(1))).await;
     let pool = reserved_pool("f");
-    until("the grant", async || {
-        need(&cluster, 1, "f", 1, &[]).await;
-        (silent.ceiling(&pool) == 1).then_some(())
-    })
-    .await;
+    request_until_granted(&cluster, &silent, 1).await;
     let known = Arc::clone(&silent.known);
     drop(silent);
     let living = ScriptedWorker::start_with(&cluster, 12, 1, TTL_MS).await;

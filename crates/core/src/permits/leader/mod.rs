@@ -826,12 +826,18 @@ mod tests {
         assert_eq!(size(leader.plan_shrinks(&table, ms(2))), Some(7));
     }
 
-    #[test]
-    fn idle_permit_moves_to_where_it_is_needed() {
-        let (mut table, mut leader) = setup();
-        table.set_limit(&pool(), 4, GrantSequence(11));
-        leader.on_renewal(&table, renewal(1, 1, report(4, 1, 10)), ms(1));
-        leader.on_renewal(&table, renewal(2, 1, None), ms(1));
+    fn one_permit() -> CapacityNeed {
+        CapacityNeed {
+            pool: pool(),
+            count: 1,
+            outside: BTreeSet::new(),
+            preferred: Vec::new(),
+            exhausted: BTreeSet::new(),
+            worker_count: 2,
+        }
+    }
+
+    fn only_second_has_capacity() -> [Candidate; 2] {
         let candidate = |id, has_capacity| Candidate {
             worker: NodeId(id),
             incarnation: INCARNATION,
@@ -840,15 +846,16 @@ mod tests {
             has_capacity,
             has_free_memory: true,
         };
-        let candidates = [candidate(1, false), candidate(2, true)];
-        let need = CapacityNeed {
-            pool: pool(),
-            count: 1,
-            outside: BTreeSet::new(),
-            preferred: Vec::new(),
-            exhausted: BTreeSet::new(),
-            worker_count: 2,
-        };
+        [candidate(1, false), candidate(2, true)]
+    }
+
+    #[test]
+    fn idle_permit_moves_to_where_it_is_needed() {
+        let (mut table, mut leader) = setup();
+        table.set_limit(&pool(), 4, GrantSequence(11));
+        leader.on_renewal(&table, renewal(1, 1, report(4, 1, 10)), ms(1));
+        leader.on_renewal(&table, renewal(2, 1, None), ms(1));
+        let (need, candidates) = (one_permit(), only_second_has_capacity());
         let plan = leader.plan_grow(&table, &need, &candidates, ms(2));
         assert_eq!(plan, GrowPlan::Move(vec![(NodeId(1), 2)]));
 
@@ -890,23 +897,7 @@ mod tests {
         let granted = table.apply(&grow(4), GrantSequence(12)).unwrap();
         assert_eq!(leader.on_committed(&[granted], ms(2)).len(), 1);
         assert_eq!(leader.plan_urgent_shrinks(&table, ms(2)), []);
-        let candidate = |id, has_capacity| Candidate {
-            worker: NodeId(id),
-            incarnation: INCARNATION,
-            load: 0,
-            idle_permits: 0,
-            has_capacity,
-            has_free_memory: true,
-        };
-        let candidates = [candidate(1, false), candidate(2, true)];
-        let need = CapacityNeed {
-            pool: pool(),
-            count: 1,
-            outside: BTreeSet::new(),
-            preferred: Vec::new(),
-            exhausted: BTreeSet::new(),
-            worker_count: 2,
-        };
+        let (need, candidates) = (one_permit(), only_second_has_capacity());
         for (at, request) in [(3, 1), (4, 0), (1_002, 0), (1_003, 1)] {
             let plan = leader.plan_grow(&table, &need, &candidates, ms(at));
             assert_eq!(plan, GrowPlan::Move(vec![(NodeId(1), 2)]));
