@@ -11,7 +11,6 @@ use hearth_core::store::{
 use hearth_node::grpc::{ClusterChannel, with_deadline};
 use hearth_proto::internal::v1 as pb;
 use pb::put_blob_request::Part;
-use sha2::{Digest as _, Sha256};
 
 use crate::cli::MembersArgs;
 use crate::{members, nodes};
@@ -39,7 +38,7 @@ impl OperatorStore {
 
     /// Stores a blob. It is removed again unless a document refers to it soon.
     pub(crate) async fn upload(&self, content: Vec<u8>) -> anyhow::Result<Blob> {
-        let digest = Digest(Sha256::digest(&content).into());
+        let digest = Digest::of(&content);
         let start = pb::BlobStart {
             cluster_id: self.cluster_id.clone(),
             sha256: digest.0.to_vec().into(),

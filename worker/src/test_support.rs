@@ -11,7 +11,6 @@ use hearth_core::function::{
 use hearth_core::ids::{Digest, UnixMs, Version, VersionKey};
 use hearth_core::image::{Descriptor, Reference};
 use hearth_oci_registry::{Image, RegistryError};
-use sha2::{Digest as _, Sha256};
 
 use crate::code::{CodeError, PackageSource};
 
@@ -45,7 +44,7 @@ pub(crate) fn tree(dir: &Path, name: &str, files: &[(&str, &str)]) -> PathBuf {
 }
 
 pub(crate) fn code_of(archive: &[u8]) -> CodeRef {
-    CodeRef::archive(Digest(Sha256::digest(archive).into()), archive.len() as u64)
+    CodeRef::archive(Digest::of(archive), archive.len() as u64)
 }
 
 /// A source of packages in memory that counts fetches.

@@ -119,6 +119,7 @@ impl LocalBlobs {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                     meta => meta?,
                 };
+                // Harmless: a file with another name is not a blob.
                 if let Ok(digest) = name.parse() {
                     found.push(BlobInfo {
                         digest,

@@ -178,7 +178,7 @@ impl Registry {
         let response = self.get(&question).await?;
         let output = header_digest(&response);
         let bytes = read_limited(&question, response, IMAGE_MANIFEST_MAX_BYTES).await?;
-        let digest = Digest(Sha256::digest(&bytes).into());
+        let digest = Digest::of(&bytes);
         if [output, expected]
             .into_iter()
             .flatten()
@@ -199,7 +199,7 @@ impl Registry {
         let question = blob_question(host, repository, &path);
         let response = self.get(&question).await?;
         let bytes = read_limited(&question, response, IMAGE_MANIFEST_MAX_BYTES).await?;
-        if Digest(Sha256::digest(&bytes).into()) != config.digest {
+        if Digest::of(&bytes) != config.digest {
             return Err(lied(&question));
         }
         Ok(bytes)

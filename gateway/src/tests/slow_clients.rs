@@ -13,7 +13,6 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use sha2::Digest as _;
 use tokio::net::TcpStream;
 
 use super::cluster::{Cluster, cluster_with};
@@ -42,7 +41,7 @@ async fn an_unread_code_download_delays_only_other_downloads() {
     })
     .await;
     let code = Bytes::from(vec![7_u8; 2 << 20]);
-    let digest = Digest(sha2::Sha256::digest(&code).into());
+    let digest = Digest::of(&code);
     let controller = &cluster.controller;
     {
         let mut functions = controller.functions.lock();

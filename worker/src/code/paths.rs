@@ -5,7 +5,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use hearth_core::ids::Digest;
-use sha2::{Digest as _, Sha256};
 
 /// A set of normalized paths, which have no `.`, `..` or doubled slashes. It stores the full digest
 /// of each path rather than a short hash, because a collision could let an entry escape from the
@@ -14,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 pub(crate) struct PathSet(HashSet<Digest>);
 
 fn digest(path: &Path) -> Digest {
-    Digest(Sha256::digest(path.as_os_str().as_bytes()).into())
+    Digest::of(path.as_os_str().as_bytes())
 }
 
 impl PathSet {
