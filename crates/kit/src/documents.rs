@@ -240,6 +240,32 @@ pub struct NewDocument<'a, T> {
     pub secret: Option<&'a str>,
 }
 
+impl<'a, T> NewDocument<'a, T> {
+    /// Creates a document without tags and without a secret part.
+    pub fn new(name: &'a str, value: &'a T) -> Self {
+        static NO_TAGS: BTreeMap<String, String> = BTreeMap::new();
+        Self {
+            name,
+            value,
+            tags: &NO_TAGS,
+            secret: None,
+        }
+    }
+
+    /// Sets the tags.
+    #[must_use]
+    pub fn with_tags(self, tags: &'a BTreeMap<String, String>) -> Self {
+        Self { tags, ..self }
+    }
+
+    /// Sets the secret part.
+    #[must_use]
+    pub fn with_secret(mut self, secret: &'a str) -> Self {
+        self.secret = Some(secret);
+        self
+    }
+}
+
 /// The debug output omits the secret part and also the value, because the value may have secret
 /// members.
 impl<T> fmt::Debug for NewDocument<'_, T> {

@@ -138,12 +138,7 @@ impl InMemoryPlatform {
         let mirror = Mirror::new([WatchedKind::of::<IamEntity>()]);
         for entity in entities {
             let mut plan = TransactionBuilder::new(account.clone());
-            let written = plan.write(NewDocument {
-                name: &entity.key().document(),
-                value: &entity,
-                tags: &BTreeMap::new(),
-                secret: None,
-            });
+            let written = plan.write(NewDocument::new(&entity.key().document(), &entity));
             written.expect("entities have a JSON form");
             mirror.apply_local_write(&plan.into_transaction(), 1);
         }

@@ -88,13 +88,8 @@ mod tests {
         for number in 0..count {
             let mut plan = cx.attempts().next().unwrap();
             let (name, tags) = (format!("n{number:04}"), BTreeMap::new());
-            plan.create(NewDocument {
-                name: &name,
-                value: &Number(number),
-                tags: &tags,
-                secret: None,
-            })
-            .unwrap();
+            plan.create(NewDocument::new(&name, &Number(number)).with_tags(&tags))
+                .unwrap();
             assert!(run(cx.commit(plan)).unwrap());
         }
         cx

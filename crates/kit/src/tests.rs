@@ -1,6 +1,5 @@
 //! A small service with two operations, on the in-memory platform.
 
-use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use hearth_aws_protocol::codes;
@@ -83,12 +82,7 @@ async fn put(cx: &Context, input: PutRequest) -> Result<PutResult, Error> {
             None => {
                 let full = Error::new(codes::LIMIT_EXCEEDED, "full");
                 plan.require_fewer_than::<Counter>("", 2, full);
-                plan.create(NewDocument {
-                    name: &name,
-                    value: &Counter { count: 1 },
-                    tags: &BTreeMap::new(),
-                    secret: Some("hush"),
-                })?;
+                plan.create(NewDocument::new(&name, &Counter { count: 1 }).with_secret("hush"))?;
                 1
             }
         }
@@ -188,13 +182,8 @@ fn all_documents_are_visited_page_by_page() {
     let names: Vec<String> = (0..450).map(|number| format!("a{number:03}")).collect();
     for name in names.iter().chain([&"b".to_owned()]) {
         let mut plan = cx.attempts().next().unwrap();
-        plan.create(NewDocument {
-            name,
-            value: &Counter { count: 1 },
-            tags: &BTreeMap::new(),
-            secret: None,
-        })
-        .unwrap();
+        plan.create(NewDocument::new(name, &Counter { count: 1 }))
+            .unwrap();
         assert!(run(cx.commit(plan)).unwrap());
     }
     let mut plan = cx.attempts().next().unwrap();

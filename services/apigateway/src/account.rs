@@ -1,7 +1,5 @@
 //! Account settings, and the tags of all taggable resources.
 
-use std::collections::BTreeMap;
-
 use hearth_apigateway_shared::roles::authorize_pass;
 use hearth_core::Arn;
 use hearth_kit::{Context, Error, NewDocument, TagError, TagRequest, TagRules, Tags};
@@ -66,12 +64,7 @@ pub(crate) async fn update_account(
         None => cx.permissions.check("logs:CreateLogDelivery", "*")?,
     }
     let mut plan = cx.plan();
-    plan.write(NewDocument {
-        name: ACCOUNT,
-        value: &Account(account.clone()),
-        tags: &BTreeMap::new(),
-        secret: None,
-    })?;
+    plan.write(NewDocument::new(ACCOUNT, &Account(account.clone())))?;
     cx.commit(plan).await?;
     Ok(account)
 }

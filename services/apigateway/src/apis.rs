@@ -122,12 +122,7 @@ pub(crate) async fn create(
             api: api.clone(),
             definition: large_values::write(cx, &mut plan, prefix, &definition).await?,
         };
-        plan.create(NewDocument {
-            name: &id,
-            value: &value,
-            tags,
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(&id, &value).with_tags(tags))?;
         if cx.commit(plan).await? {
             return Ok(to_response_entity(&api).with_tags(tags, false));
         }

@@ -50,12 +50,7 @@ pub(crate) async fn create_deployment(
             deployment: deployment.clone(),
             snapshot,
         };
-        plan.write(NewDocument {
-            name: &name,
-            value: &value,
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?;
+        plan.write(NewDocument::new(&name, &value))?;
     })?;
     Ok(deployment)
 }

@@ -1,8 +1,6 @@
 //! Custom domain names, and the APIs at their paths. The owner of a domain points its DNS at the
 //! gateways, and the proxy that terminates TLS in front of them has the certificate.
 
-use std::collections::BTreeMap;
-
 use hearth_apigateway_shared::domains::{DOMAINS_MAX, DomainError, check_name, domain_arn};
 use hearth_kit::{Context, DocumentType as _, Error, InputWithMembers, NewDocument, transact};
 use serde_json::{Map, Value, json};
@@ -68,12 +66,7 @@ pub(crate) async fn create_domain_name(
         }
         let rejection = too_many("Maximum number of domain names for the account exceeded.");
         plan.require_fewer_than::<Domain>("", DOMAINS_MAX, rejection);
-        plan.create(NewDocument {
-            name: &name,
-            value: &Domain(domain.clone()),
-            tags: &tags,
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(&name, &Domain(domain.clone())).with_tags(&tags))?;
     })?;
     Ok(domain.with_tags(&tags, false))
 }
@@ -227,12 +220,7 @@ pub(crate) async fn create_base_path_mapping(
         }
         let rejection = too_many("Maximum number of base path mappings for this domain exceeded.");
         plan.require_fewer_than::<BasePath>(&format!("{domain}/"), 90, rejection);
-        plan.create(NewDocument {
-            name: &name,
-            value: &BasePath(mapping.clone()),
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(&name, &BasePath(mapping.clone())))?;
     })?;
     Ok(mapping)
 }
@@ -285,12 +273,7 @@ pub(crate) async fn update_base_path_mapping(
             return Err(conflict("Base path already exists for this domain name"));
         }
         plan.delete(&found);
-        plan.write(NewDocument {
-            name: &new_name,
-            value: &BasePath(mapping.clone()),
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?;
+        plan.write(NewDocument::new(&new_name, &BasePath(mapping.clone())))?;
         mapping
     })
 }

@@ -1,7 +1,5 @@
 //! API keys.
 
-use std::collections::BTreeMap;
-
 use hearth_kit::{Context, Error, NewDocument, StoredDocument, transact};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -97,12 +95,10 @@ pub(crate) async fn create_api_key(
             tags: &tags,
             secret: Some(&value),
         })?;
-        plan.create(NewDocument {
-            name: &digest,
-            value: &KeyValue(json!({ "id": id }).into()),
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(
+            &digest,
+            &KeyValue(json!({ "id": id }).into()),
+        ))?;
     })?;
     let mut shown = key.with_tags(&tags, false);
     shown.set("value", value);

@@ -1,7 +1,5 @@
 //! Usage plans: which API keys may use which stages, how fast and how often.
 
-use std::collections::BTreeMap;
-
 use hearth_kit::{Context, Error, InputWithMembers, NewDocument, too_many_writers, transact};
 use serde_json::{Value, json};
 
@@ -47,12 +45,7 @@ pub(crate) async fn create_usage_plan(
     let mut plan = cx.plan();
     let rejection = too_many("Maximum number of usage plans for the account exceeded.");
     plan.require_fewer_than::<UsagePlan>("", PLANS_MAX, rejection);
-    plan.create(NewDocument {
-        name: &id,
-        value: &UsagePlan(new.clone()),
-        tags: &tags,
-        secret: None,
-    })?;
+    plan.create(NewDocument::new(&id, &UsagePlan(new.clone())).with_tags(&tags))?;
     if cx.commit(plan).await? {
         Ok(new.with_tags(&tags, false))
     } else {
@@ -307,12 +300,10 @@ pub(crate) async fn create_usage_plan_key(
         }
         plan.unchanged(&found);
         plan.unchanged(&key);
-        plan.create(NewDocument {
-            name: &name,
-            value: &PlanKey(json!({ "plan": plan_id, "key": key_id }).into()),
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(
+            &name,
+            &PlanKey(json!({ "plan": plan_id, "key": key_id }).into()),
+        ))?;
         key
     })?;
     Ok(keys::to_plan_key_entity(&key))

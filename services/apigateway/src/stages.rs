@@ -175,12 +175,7 @@ pub(crate) fn create(
     stage.set("lastUpdatedDate", now(cx));
     let rejection = too_many("Maximum number of stages for this API has been reached.");
     plan.require_fewer_than::<Stage>(&format!("{api}/"), STAGES_MAX, rejection);
-    plan.create(NewDocument {
-        name: &format!("{api}/{name}"),
-        value: &Stage(stage),
-        tags,
-        secret: None,
-    })
+    plan.create(NewDocument::new(&format!("{api}/{name}"), &Stage(stage)).with_tags(tags))
 }
 
 pub(crate) async fn get_stage(cx: &Context, input: GetStageRequest) -> Result<Entity, Error> {

@@ -217,12 +217,7 @@ async fn add(cx: &Context, counted: &[(String, i64, i64)]) -> Result<(), Error> 
             }
             let mut value = KeyUsage::default();
             add(&mut value);
-            plan.create(NewDocument {
-                name,
-                value: &value,
-                tags: &BTreeMap::new(),
-                secret: None,
-            })?;
+            plan.create(NewDocument::new(name, &value))?;
         }
     })
 }

@@ -1,7 +1,5 @@
 //! The operations on APIs themselves.
 
-use std::collections::BTreeMap;
-
 use hearth_apigateway_shared::roles::RoleUses;
 use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
 use hearth_kit::{
@@ -133,18 +131,8 @@ pub(crate) async fn store_new_api(
     transact!(cx, |plan| {
         let rejection = too_many("Maximum number of APIs in this account has been reached.");
         plan.require_fewer_than::<Api>("", APIS_MAX, rejection);
-        plan.create(NewDocument {
-            name: &name,
-            value: &api,
-            tags: &tags,
-            secret: None,
-        })?;
-        plan.create(NewDocument {
-            name: &name,
-            value: &definition,
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(&name, &api).with_tags(&tags))?;
+        plan.create(NewDocument::new(&name, &definition))?;
     })?;
     Ok(StoredDocument {
         name,

@@ -1,7 +1,7 @@
 //! The single path for changing an API: the definition is rewritten, and auto-deploy stages get it
 //! in the same transaction.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use hearth_apigateway_shared::roles::RoleUses;
 use hearth_kit::{Context, Error, NewDocument, StoredDocument, TransactionBuilder, transact};
@@ -111,12 +111,10 @@ impl ApiUpdate {
             members,
             definition: self.definition.value.clone(),
         };
-        plan.create(NewDocument {
-            name: &format!("{}/{id}", self.api.name),
-            value: &deployment,
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(
+            &format!("{}/{id}", self.api.name),
+            &deployment,
+        ))?;
         Ok(id)
     }
 

@@ -119,12 +119,7 @@ pub(crate) fn create<'a>(
             }
             let rejection = too_many("Maximum number of domain names has been reached.");
             plan.require_fewer_than::<Domain>("", DOMAINS_MAX, rejection);
-            plan.create(NewDocument {
-                name: &found.name,
-                value: &found.value,
-                tags: &found.tags,
-                secret: None,
-            })?;
+            plan.create(NewDocument::new(&found.name, &found.value).with_tags(&found.tags))?;
         })?;
         found.revision = 1;
         build_response(operation, shown(cx, &found))

@@ -114,12 +114,7 @@ pub(crate) async fn create_stage(
             existing(cx, api, id).await?;
         }
         changing.touch(&mut plan)?;
-        plan.create(NewDocument {
-            name: &document,
-            value: &new,
-            tags: &tags,
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(&document, &new).with_tags(&tags))?;
         new
     })?;
     new.0.insert("Tags".to_owned(), json!(tags));

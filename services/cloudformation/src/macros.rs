@@ -57,12 +57,7 @@ pub(crate) async fn create(job: &ResourceJob<'_>) -> Result<PhysicalResource, Ca
         function: job.text("FunctionName").unwrap_or_default(),
         owner: owner(job),
     };
-    let new = NewDocument {
-        name: &name,
-        value: &value,
-        tags: &BTreeMap::new(),
-        secret: None,
-    };
+    let new = NewDocument::new(&name, &value);
     let exists = || {
         CallError::new(
             "AlreadyExistsException",

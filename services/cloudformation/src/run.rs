@@ -462,12 +462,7 @@ impl OperationRun<'_> {
 /// Builds a document without tags.
 pub(crate) fn new<'a, T>(name: &'a str, value: &'a T) -> NewDocument<'a, T> {
     static NO_TAGS: BTreeMap<String, String> = BTreeMap::new();
-    NewDocument {
-        name,
-        value,
-        tags: &NO_TAGS,
-        secret: None,
-    }
+    NewDocument::new(name, value).with_tags(&NO_TAGS)
 }
 
 pub(crate) fn reason(error: ResolveError) -> String {

@@ -68,12 +68,7 @@ pub(crate) fn url(cx: &Context, token: &str) -> String {
 /// The controllers do not respond.
 pub(crate) async fn open(cx: &Context, token: &str) -> Result<bool, Error> {
     let mut plan = cx.plan();
-    plan.create(NewDocument {
-        name: token,
-        value: &SignalResponses::default(),
-        tags: &BTreeMap::new(),
-        secret: None,
-    })?;
+    plan.create(NewDocument::new(token, &SignalResponses::default()))?;
     let is_new = cx.commit(plan).await?;
     let known = cx.get::<SignalResponses>(token).await?;
     Ok(is_new || !known.is_some_and(|known| known.value.is_asked))

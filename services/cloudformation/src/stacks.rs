@@ -1,8 +1,6 @@
 //! The API operations that create, change and delete stacks. They only store a pending stack
 //! operation, which the `work` module then executes.
 
-use std::collections::BTreeMap;
-
 use hearth_kit::{Context, Error, Identity, NewDocument, transact};
 
 use crate::definition::{DefinitionInput, prepare};
@@ -195,18 +193,16 @@ pub(crate) async fn store_new(cx: &Context, stack: &Stack, reason: &str) -> Resu
         .as_ref()
         .and_then(|operation| operation.token.clone());
     let number = cx.platform.unix_ms() * events::PER_MS;
-    plan.write(NewDocument {
-        name: &events::document(stack.unique(), number),
-        value: &event(
+    plan.write(NewDocument::new(
+        &events::document(stack.unique(), number),
+        &event(
             cx,
             stack,
             stack.status.as_str(),
             Some(reason.to_owned()),
             token,
         ),
-        tags: &BTreeMap::new(),
-        secret: None,
-    })?;
+    ))?;
     if cx.commit(plan).await? {
         Ok(())
     } else {

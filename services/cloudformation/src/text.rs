@@ -54,12 +54,10 @@ impl StoredText {
         let mut parts = 0;
         for part in packed.as_bytes().chunks(PART_BYTES) {
             let mut plan = cx.plan();
-            plan.write(NewDocument {
-                name: &format!("{unique}/{digest}/{parts}"),
-                value: &TextChunk {},
-                tags: &Default::default(),
-                secret: Some(&String::from_utf8_lossy(part)),
-            })?;
+            plan.write(
+                NewDocument::new(&format!("{unique}/{digest}/{parts}"), &TextChunk {})
+                    .with_secret(&String::from_utf8_lossy(part)),
+            )?;
             cx.commit(plan).await?;
             parts += 1;
         }

@@ -206,12 +206,7 @@ async fn put(
                 ALARMS_MAX,
                 Error::new(codes::LIMIT_EXCEEDED_FAULT, full),
             );
-            plan.create(NewDocument {
-                name,
-                value: &alarm,
-                tags: &new_tags,
-                secret: None,
-            })?;
+            plan.create(NewDocument::new(name, &alarm).with_tags(&new_tags))?;
         }
     })?;
     cx.set_timer(ticks::next_evaluation(cx)?).await

@@ -61,12 +61,7 @@ pub(crate) async fn put_dashboard(
             let full = "The maximum number of dashboards has been reached.";
             let full = Error::new(codes::LIMIT_EXCEEDED, full);
             plan.require_fewer_than::<Dashboard>("", DASHBOARDS_MAX, full);
-            plan.create(NewDocument {
-                name: &name,
-                value: &dashboard,
-                tags: &new_tags,
-                secret: None,
-            })?;
+            plan.create(NewDocument::new(&name, &dashboard).with_tags(&new_tags))?;
         }
     })?;
     Ok(PutDashboardOutput {

@@ -1,7 +1,5 @@
 //! The history of alarms. Only the latest items of each alarm are kept.
 
-use std::collections::BTreeMap;
-
 use hearth_aws_protocol::Timestamp;
 use hearth_core::store::TRANSACTION_MAX;
 use hearth_kit::{Context, Error, NewDocument, TransactionBuilder, page, timestamp, transact};
@@ -37,12 +35,7 @@ pub(crate) fn record_item(
     };
     let slot = alarm.items % ITEMS_MAX;
     alarm.items += 1;
-    plan.write(NewDocument {
-        name: &item_name(name, slot),
-        value: &item,
-        tags: &BTreeMap::new(),
-        secret: None,
-    })
+    plan.write(NewDocument::new(&item_name(name, slot), &item))
 }
 
 /// Removes the items of an alarm that is about to be deleted.

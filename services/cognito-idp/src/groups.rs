@@ -1,7 +1,5 @@
 //! Groups of users. Tokens name the groups of their user.
 
-use std::collections::BTreeMap;
-
 use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, transact};
 
 use crate::admin::{after, limit, matching};
@@ -65,12 +63,7 @@ pub(crate) async fn create_group(
         }
         let full = Error::new(codes::LIMIT_EXCEEDED, "The user pool has too many groups.");
         plan.require_fewer_than::<Group>(&home.name(""), GROUPS_MAX, full);
-        plan.create(NewDocument {
-            name: &name,
-            value: &group,
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(&name, &group))?;
     })?;
     let group = cx.get::<Group>(&name).await?.ok_or_else(missing)?;
     Ok(CreateGroupResponse {

@@ -80,12 +80,7 @@ pub(crate) async fn create_resource_server(
         "The user pool has too many resource servers.",
     );
     plan.require_fewer_than::<ResourceServer>(&home.name(""), SERVERS_MAX, full);
-    plan.create(NewDocument {
-        name: &found.name,
-        value: &found.value,
-        tags: &found.tags,
-        secret: None,
-    })?;
+    plan.create(NewDocument::new(&found.name, &found.value).with_tags(&found.tags))?;
     if cx.commit(plan).await? {
         Ok(CreateResourceServerResponse {
             resource_server: Some(shown(&found)),
@@ -198,12 +193,7 @@ pub(crate) async fn create_user_pool_domain(
     };
     let mut plan = cx.plan();
     plan.replace(&home.pool)?;
-    plan.create(NewDocument {
-        name: &domain,
-        value: &value,
-        tags: &BTreeMap::new(),
-        secret: None,
-    })?;
+    plan.create(NewDocument::new(&domain, &value))?;
     if cx.commit(plan).await? {
         Ok(CreateUserPoolDomainResponse {
             managed_login_version: input.managed_login_version,

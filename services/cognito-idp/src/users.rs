@@ -157,12 +157,7 @@ impl PoolContext {
             }
         }
         for name in &requested {
-            plan.create(NewDocument {
-                name,
-                value: &SignInAlias { user: own.clone() },
-                tags: &BTreeMap::new(),
-                secret: None,
-            })?;
+            plan.create(NewDocument::new(name, &SignInAlias { user: own.clone() }))?;
         }
         Ok(())
     }
@@ -187,12 +182,7 @@ impl PoolContext {
             plan.require_fewer_than::<User>(&self.name(""), USERS_MAX, full);
             self.claim(&mut plan, &BTreeSet::new(), user, claiming)
                 .await?;
-            plan.create(NewDocument {
-                name: &name,
-                value: user,
-                tags: &BTreeMap::new(),
-                secret: Some(&secret),
-            })?;
+            plan.create(NewDocument::new(&name, user).with_secret(&secret))?;
         })
     }
 

@@ -150,12 +150,7 @@ pub(crate) async fn create(
             GROUPS_MAX,
             Error::new(errors::GROUP_LIMIT, too_many),
         );
-        plan.create(NewDocument {
-            name: &id,
-            value: &group,
-            tags: &tags,
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(&id, &group).with_tags(&tags))?;
     })?;
     Ok(CreateSecurityGroupResult {
         security_group_arn: Some(arn(cx.scope(), &id)),

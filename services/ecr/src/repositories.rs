@@ -94,12 +94,7 @@ pub(crate) async fn create(
     let too_many = "The repository limit of the account is reached.";
     let too_many = Error::new(codes::LIMIT_EXCEEDED, too_many);
     plan.require_fewer_than::<StoredRepository>("", REPOSITORIES_MAX, too_many);
-    plan.create(NewDocument {
-        name: &name,
-        value: &stored,
-        tags: &tags,
-        secret: None,
-    })?;
+    plan.create(NewDocument::new(&name, &stored).with_tags(&tags))?;
     if !cx.commit(plan).await? {
         let account = cx.account();
         let text = format!(

@@ -109,12 +109,7 @@ pub(crate) async fn create_archive(
     let mut plan = cx.plan();
     let full = Error::new(codes::LIMIT_EXCEEDED, "The account has too many archives.");
     plan.require_fewer_than::<Archive>("", ARCHIVES_MAX, full);
-    plan.create(NewDocument {
-        name: &name,
-        value: &archive,
-        tags: &Default::default(),
-        secret: None,
-    })?;
+    plan.create(NewDocument::new(&name, &archive))?;
     if !cx.commit(plan).await? {
         return Err(exists());
     }

@@ -52,12 +52,7 @@ pub(crate) async fn change<R>(
         });
         let result = change(&mut found)?;
         if is_new {
-            plan.create(NewDocument {
-                name: &found.name,
-                value: &found.value,
-                tags: &found.tags,
-                secret: None,
-            })?
+            plan.create(NewDocument::new(&found.name, &found.value).with_tags(&found.tags))?
         } else {
             plan.replace(&found)?
         }
@@ -94,12 +89,7 @@ pub(crate) async fn create_event_bus(
     let mut plan = cx.plan();
     let full = "The requested resource exceeds the maximum number allowed.";
     plan.require_fewer_than::<Bus>("", BUSES_MAX, Error::new(codes::LIMIT_EXCEEDED, full));
-    plan.create(NewDocument {
-        name: &name,
-        value: &bus,
-        tags: &tags,
-        secret: None,
-    })?;
+    plan.create(NewDocument::new(&name, &bus).with_tags(&tags))?;
     if !cx.commit(plan).await? {
         return Err(exists());
     }

@@ -224,12 +224,7 @@ pub(crate) async fn create(
         "The account has too many connections.",
     );
     plan.require_fewer_than::<Connection>("", CONNECTIONS_MAX, full);
-    plan.create(NewDocument {
-        name: &name,
-        value: &connection,
-        tags: &Default::default(),
-        secret: None,
-    })?;
+    plan.create(NewDocument::new(&name, &connection))?;
     let committed = cx.commit(plan).await;
     if !matches!(committed, Ok(true)) {
         delete_connection_secret(cx, &connection).await;

@@ -83,12 +83,7 @@ pub(crate) async fn create_api_destination(
         "The account has too many API destinations.",
     );
     plan.require_fewer_than::<Destination>("", DESTINATIONS_MAX, full);
-    plan.create(NewDocument {
-        name: &name,
-        value: &destination,
-        tags: &Default::default(),
-        secret: None,
-    })?;
+    plan.create(NewDocument::new(&name, &destination))?;
     if !cx.commit(plan).await? {
         return Err(exists());
     }

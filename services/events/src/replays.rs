@@ -110,12 +110,7 @@ pub(crate) async fn start_replay(
     let mut plan = cx.plan();
     let full = Error::new(codes::LIMIT_EXCEEDED, "The account has too many replays.");
     plan.require_fewer_than::<Replay>("", REPLAYS_MAX, full);
-    plan.create(NewDocument {
-        name: &name,
-        value: &replay,
-        tags: &Default::default(),
-        secret: None,
-    })?;
+    plan.create(NewDocument::new(&name, &replay))?;
     if !cx.commit(plan).await? {
         return Err(exists());
     }

@@ -119,12 +119,7 @@ pub(crate) async fn put_rule(
                 let full = Error::new(codes::LIMIT_EXCEEDED, full);
                 plan.require_fewer_than::<Rule>(&format!("{}/", bus.name), RULES_MAX, full);
                 let tags = TAGS.create(input.tags.clone())?;
-                plan.create(NewDocument {
-                    name: &name,
-                    value: &rule,
-                    tags: &tags,
-                    secret: None,
-                })?;
+                plan.create(NewDocument::new(&name, &rule).with_tags(&tags))?;
             }
         }
         rule

@@ -83,12 +83,7 @@ pub(crate) async fn create(
         "There are too many Firehose streams.",
     );
     plan.require_fewer_than::<Stream>("", STREAMS_MAX, too_many);
-    plan.create(NewDocument {
-        name,
-        value: &stream,
-        tags: &tags,
-        secret: None,
-    })?;
+    plan.create(NewDocument::new(name, &stream).with_tags(&tags))?;
     if !cx.commit(plan).await? {
         let account = cx.account();
         let text = format!("Firehose {name} under accountId {account} already exists");

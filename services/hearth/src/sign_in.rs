@@ -4,8 +4,6 @@
 //! named by the tag and the code's digest, and is encrypted with the code. So the store and its
 //! backups cannot be used to sign in.
 
-use std::collections::BTreeMap;
-
 use hearth_kit::{Caller, Context, DocumentType, Error, Identity, NewDocument, too_many_writers};
 use hearth_node::credentials::Vault;
 use hearth_node::random::SharedRandom;
@@ -75,15 +73,13 @@ pub async fn create(
     if unused.len() < CODES_MAX as usize {
         plan.require_fewer_than::<SignInCode>(&tag, CODES_MAX, too_many_writers());
     }
-    plan.create(NewDocument {
-        name: &document_name(&tag, &code),
-        value: &SignInCode {
+    plan.create(NewDocument::new(
+        &document_name(&tag, &code),
+        &SignInCode {
             expires_ms,
             encrypted,
         },
-        tags: &BTreeMap::new(),
-        secret: None,
-    })?;
+    ))?;
     cx.commit(plan)
         .await?
         .then_some(code)

@@ -2,7 +2,7 @@
 //! Each use of a policy or group by another entity is recorded as a document of its own, which
 //! prevents the deletion of a policy or group that is in use.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::iam::{IamEntity, IamKey, IamKind, aws_managed, policy_key_from_arn};
@@ -138,12 +138,7 @@ fn create(
     let full = ApiError::new(codes::LIMIT_EXCEEDED, text);
     let max = u32::try_from(max).unwrap_or(u32::MAX);
     plan.require_fewer_than::<IamEntity>(&format!("{}/", key.kind()), max, full);
-    plan.create(NewDocument {
-        name: &key.document(),
-        value: created,
-        tags: &BTreeMap::new(),
-        secret: None,
-    })
+    plan.create(NewDocument::new(&key.document(), created))
 }
 
 /// Requires that the policy or group named by the change exists.
@@ -189,14 +184,9 @@ fn note_uses(
     before
         .difference(after)
         .for_each(|name| plan.remove::<EntityReference>(name));
-    after.difference(before).try_for_each(|name| {
-        plan.write(NewDocument {
-            name,
-            value: &EntityReference {},
-            tags: &BTreeMap::new(),
-            secret: None,
-        })
-    })
+    after
+        .difference(before)
+        .try_for_each(|name| plan.write(NewDocument::new(name, &EntityReference {})))
 }
 
 /// Rejects a service-linked role: only AWS may change it.
@@ -323,6 +313,8 @@ pub(super) fn check_document(document: &str) -> Result<(), ApiError> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use hearth_kit::{InMemoryPlatform, run};
 
     use super::*;

@@ -12,7 +12,7 @@ use hearth_core::iam::{IamEntity, IamKind};
 use hearth_core::ids::{AccountId, UnixMs};
 use hearth_core::store::TRANSACTION_MAX;
 use hearth_kit::{
-    BackgroundTaskFuture, Context, DocumentType, NewDocument, PeriodicTaskFuture, Tags, transact,
+    BackgroundTaskFuture, Context, DocumentType, NewDocument, PeriodicTaskFuture, transact,
 };
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -173,12 +173,7 @@ async fn write(cx: &Context, uses: &[(String, LastUse)]) -> Result<(), ApiError>
                     }
                     plan.replace(found)?;
                 }
-                None => plan.create(NewDocument {
-                    name,
-                    value: last,
-                    tags: &Tags::new(),
-                    secret: None,
-                })?,
+                None => plan.create(NewDocument::new(name, last))?,
             }
         }
     })

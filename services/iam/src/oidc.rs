@@ -167,12 +167,7 @@ pub(super) async fn create(
             format!("Cannot exceed quota for OpenIdConnectProvidersPerAccount: {PROVIDERS_MAX}");
         let full = ApiError::new(codes::LIMIT_EXCEEDED, text);
         plan.require_fewer_than::<OidcProvider>("", PROVIDERS_MAX, full);
-        plan.create(NewDocument {
-            name,
-            value: &provider,
-            tags: &tags,
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(name, &provider).with_tags(&tags))?;
     })?;
     Ok(CreateOpenIDConnectProviderResponse {
         open_id_connect_provider_arn: Some(OidcProvider::arn(cx.account(), name)),

@@ -1,7 +1,5 @@
 //! Aliases: alternative names for keys. The aliases of AWS services are created on first use.
 
-use std::collections::BTreeMap;
-
 use hearth_aws_protocol::ErrorCode;
 use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, transact};
 
@@ -97,12 +95,7 @@ pub(crate) async fn create_alias(cx: &Context, input: CreateAliasRequest) -> Res
         plan.require_fewer_than::<Alias>("", ALIASES_MAX, too_many());
         // Ensures that the key is not deleted concurrently.
         plan.unchanged(&key);
-        plan.create(NewDocument {
-            name: &name,
-            value: &alias,
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(&name, &alias))?;
     })
 }
 

@@ -118,12 +118,7 @@ pub(crate) async fn create_grant(
         let rejection = Error::new(codes::LIMIT_EXCEEDED, text);
         plan.require_fewer_than::<Grant>(&document(&address.id, ""), GRANTS_MAX, rejection);
         plan.unchanged(&key);
-        plan.create(NewDocument {
-            name: &name,
-            value: &grant,
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(&name, &grant))?;
     })?;
     Ok(created)
 }

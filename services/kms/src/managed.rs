@@ -1,8 +1,6 @@
 //! AWS managed keys, which belong to AWS services. Each has an alias such as `alias/aws/ssm`, and
 //! is created on the first use of that alias.
 
-use std::collections::BTreeMap;
-
 use hearth_kit::{Context, Error, NewDocument, transact};
 
 use crate::documents::{Alias, Rotation};
@@ -112,12 +110,7 @@ pub(crate) async fn create(home: &Context, service: &str) -> Result<String, Erro
             created_ms: now_ms,
             updated_ms: now_ms,
         };
-        plan.create(NewDocument {
-            name: &name,
-            value: &alias,
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(&name, &alias))?;
         id
     })
 }

@@ -66,20 +66,15 @@ async fn store(cx: &Context, mut new: LayerVersion) -> Result<LayerVersion, ApiE
                 value: Layer { last_version },
                 ..known
             }),
-            None => plan.create(NewDocument {
-                name: new.name.as_str(),
-                value: &Layer { last_version },
-                tags: &tags,
-                secret: None,
-            }),
+            None => plan.create(
+                NewDocument::new(new.name.as_str(), &Layer { last_version }).with_tags(&tags),
+            ),
         };
         counted.map_err(from_kit_error)?;
-        let written = plan.create(NewDocument {
-            name: &LayerVersion::document_name(&new.name, new.version),
-            value: &new,
-            tags: &tags,
-            secret: None,
-        });
+        let written = plan.create(
+            NewDocument::new(&LayerVersion::document_name(&new.name, new.version), &new)
+                .with_tags(&tags),
+        );
         written.map_err(from_kit_error)?;
         if resources::commit(cx, plan).await? {
             return Ok(new);

@@ -113,12 +113,7 @@ pub(super) async fn create(
     for mut plan in cx.attempts() {
         record_newest(cx, &mapping, &mut plan).await?;
         check_others(cx, &mapping).await?;
-        let new = NewDocument {
-            name: &mapping.id,
-            value: &mapping,
-            tags: &tags,
-            secret: None,
-        };
+        let new = NewDocument::new(&mapping.id, &mapping).with_tags(&tags);
         plan.create(new).map_err(from_kit_error)?;
         if resources::commit(cx, plan).await? {
             return Ok(document(cx, &mapping));
@@ -139,12 +134,7 @@ async fn record_newest(
     };
     let written = match find::<NewestMapping>(cx, name).await? {
         Some(known) => plan.replace(&StoredDocument { value, ..known }),
-        None => plan.create(NewDocument {
-            name,
-            value: &value,
-            tags: &Default::default(),
-            secret: None,
-        }),
+        None => plan.create(NewDocument::new(name, &value)),
     };
     written.map_err(from_kit_error)
 }

@@ -60,12 +60,7 @@ pub(super) async fn create(
         let text = format!("An account has at most {PROVIDERS_MAX} capacity providers.");
         let full = hearth_kit::Error::new(shared::LIMIT_EXCEEDED, text);
         plan.require_fewer_than::<CapacityProvider>("", PROVIDERS_MAX, full);
-        let new = NewDocument {
-            name: &name,
-            value: &provider,
-            tags: &tags,
-            secret: None,
-        };
+        let new = NewDocument::new(&name, &provider).with_tags(&tags);
         plan.create(new).map_err(from_kit_error)?;
         // If the cluster has no room for more metadata, report the limit error that is specific to
         // capacity providers instead of the generic one that other operations use.

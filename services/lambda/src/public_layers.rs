@@ -1,6 +1,5 @@
 //! Builds well-known public layers on first use, and stores them under their publishers' ARNs.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hearth_aws_protocol::ApiError;
@@ -77,12 +76,7 @@ async fn build_and_store(cx: &Context, arn: &LayerArn) -> Result<(), ApiError> {
         policy: LayerPolicy::public(),
     };
     let mut plan = owner.plan();
-    let document = NewDocument {
-        name: &name,
-        value: &new,
-        tags: &BTreeMap::new(),
-        secret: None,
-    };
+    let document = NewDocument::new(&name, &new);
     plan.create(document).map_err(from_kit_error)?;
     // If another gateway was faster, its version is the one to use.
     commit(&owner, plan).await.map(drop)

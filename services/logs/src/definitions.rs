@@ -1,7 +1,5 @@
 //! PutQueryDefinition, DescribeQueryDefinitions, DeleteQueryDefinition: saved queries.
 
-use std::collections::BTreeMap;
-
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::store::DocumentType;
 use hearth_kit::{Context, NewDocument, StoredDocument, page, too_many_writers, transact};
@@ -97,12 +95,7 @@ async fn create(cx: &Context, definition: &SavedQuery) -> Result<String, ApiErro
     let mut plan = cx.plan();
     let full = ApiError::new(shared::LIMIT_EXCEEDED, "Resource limit exceeded.");
     plan.require_fewer_than::<SavedQuery>("", DEFINITIONS_MAX, full);
-    plan.create(NewDocument {
-        name: &id,
-        value: definition,
-        tags: &BTreeMap::new(),
-        secret: None,
-    })?;
+    plan.create(NewDocument::new(&id, definition))?;
     if cx.commit(plan).await? {
         Ok(id)
     } else {

@@ -85,12 +85,7 @@ pub(super) async fn put(
                     target: target.clone(),
                     policy: None,
                 };
-                plan.create(NewDocument {
-                    name: &name,
-                    value: &destination,
-                    tags: &tags,
-                    secret: None,
-                })?;
+                plan.create(NewDocument::new(&name, &destination).with_tags(&tags))?;
                 destination
             }
         }

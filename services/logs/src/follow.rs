@@ -170,16 +170,14 @@ async fn take_over(cx: &Context, beat: u64, me: &str) -> Result<bool, ApiError> 
             found.value.heartbeat += 1;
             plan.replace(&found)?;
         }
-        None => plan.create(NewDocument {
-            name: DOCUMENT,
-            value: &ReaderState {
+        None => plan.create(NewDocument::new(
+            DOCUMENT,
+            &ReaderState {
                 owner: me.to_owned(),
                 heartbeat: 1,
                 workers: BTreeMap::new(),
             },
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?,
+        ))?,
     }
     cx.commit(plan).await
 }

@@ -1,8 +1,6 @@
 //! PutMetricFilter, DescribeMetricFilters, DeleteMetricFilter, TestMetricFilter. `measure` has the
 //! rules of metric filters, and `follow` applies them to new events.
 
-use std::collections::BTreeMap;
-
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::store::DocumentType;
 use hearth_kit::{Context, NewDocument, StoredDocument, WatchedDocument, page, transact};
@@ -97,12 +95,7 @@ pub(super) async fn put(cx: &Context, input: PutMetricFilterRequest) -> Result<(
         } else {
             let full = ApiError::new(shared::LIMIT_EXCEEDED, "Resource limit exceeded.");
             plan.require_fewer_than::<MetricFilter>(&format!("{}:", group.name), FILTERS_MAX, full);
-            plan.create(NewDocument {
-                name: &document,
-                value: &filter,
-                tags: &BTreeMap::new(),
-                secret: None,
-            })?;
+            plan.create(NewDocument::new(&document, &filter))?;
         }
     })
 }

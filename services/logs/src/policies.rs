@@ -2,8 +2,6 @@
 //! stored and returned, but have no effect: Hearth's own services write to all groups of their
 //! account.
 
-use std::collections::BTreeMap;
-
 use hearth_aws_protocol::ApiError;
 use hearth_core::policy::{Effect, Statement};
 use hearth_core::store::DocumentType;
@@ -86,12 +84,7 @@ pub(super) async fn put(
         } else {
             let full = ApiError::new(codes::LIMIT_EXCEEDED, "Resource limit exceeded.");
             plan.require_fewer_than::<Policy>("", POLICIES_MAX, full);
-            plan.create(NewDocument {
-                name: &name,
-                value: &policy,
-                tags: &BTreeMap::new(),
-                secret: None,
-            })?;
+            plan.create(NewDocument::new(&name, &policy))?;
         }
     })?;
     Ok(PutResourcePolicyResponse {

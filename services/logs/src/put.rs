@@ -156,12 +156,7 @@ async fn record_stream(cx: &Context, group: &Group, stream: &StreamName) -> Resu
                     EMPTY_STREAMS_MAX,
                     full,
                 );
-                plan.create(NewDocument {
-                    name: &document,
-                    value: &CreatedStream { created: now },
-                    tags: &BTreeMap::new(),
-                    secret: None,
-                })?;
+                plan.create(NewDocument::new(&document, &CreatedStream { created: now }))?;
             }
         }
     })?;

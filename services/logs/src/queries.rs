@@ -1,8 +1,6 @@
 //! StartQuery, GetQueryResults, StopQuery, DescribeQueries, GetLogRecord, GetLogGroupFields.
 //! `insights` has the language, and `searches` runs the queries.
 
-use std::collections::BTreeMap;
-
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::logs::GroupName;
 use hearth_core::store::{DocumentType, TRANSACTION_MAX};
@@ -172,12 +170,7 @@ pub(super) async fn start(
     let mut plan = cx.plan();
     let full = ApiError::new(shared::LIMIT_EXCEEDED, "Resource limit exceeded.");
     plan.require_fewer_than::<StoredQuery>("", QUERIES_MAX, full);
-    plan.create(NewDocument {
-        name: &id,
-        value: &known,
-        tags: &BTreeMap::new(),
-        secret: None,
-    })?;
+    plan.create(NewDocument::new(&id, &known))?;
     if !cx.commit(plan).await? {
         return Err(too_many_writers());
     }

@@ -169,12 +169,7 @@ pub(super) async fn change(
                     evict_oldest_deletion(cx).await?;
                 }
                 plan.require_fewer_than::<LogGroup>("", GROUPS_MAX, full());
-                plan.create(NewDocument {
-                    name: known.name.as_str(),
-                    value: &changed,
-                    tags: &BTreeMap::new(),
-                    secret: None,
-                })?;
+                plan.create(NewDocument::new(known.name.as_str(), &changed))?;
             }
         }
         match cx.commit(plan).await {

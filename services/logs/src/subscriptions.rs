@@ -1,8 +1,6 @@
 //! PutSubscriptionFilter, DescribeSubscriptionFilters, DeleteSubscriptionFilter. `follow` finds the
 //! events of a subscription, and `deliver` sends them.
 
-use std::collections::BTreeMap;
-
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::logs::GroupName;
 use hearth_core::store::DocumentType;
@@ -205,12 +203,7 @@ async fn write(
                 SUBSCRIPTIONS_MAX,
                 full(),
             );
-            plan.create(NewDocument {
-                name: document,
-                value: &subscription,
-                tags: &BTreeMap::new(),
-                secret: None,
-            })?;
+            plan.create(NewDocument::new(document, &subscription))?;
         }
     })
 }

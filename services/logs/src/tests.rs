@@ -90,13 +90,7 @@ fn with_group() -> Context {
     };
     let group = LogGroup::apply_change(None, &name, &create, false, UnixMs(1)).unwrap();
     let mut plan = cx.plan();
-    plan.create(NewDocument {
-        name: "g",
-        value: &group,
-        tags: &BTreeMap::new(),
-        secret: None,
-    })
-    .unwrap();
+    plan.create(NewDocument::new("g", &group)).unwrap();
     assert!(run(cx.commit(plan)).unwrap());
     cx
 }

@@ -114,12 +114,7 @@ pub(super) async fn put(
                 };
                 plan.replace(&found)?;
             }
-            None => plan.create(NewDocument {
-                name: &name,
-                value: &desired,
-                tags: &tags,
-                secret: None,
-            })?,
+            None => plan.create(NewDocument::new(&name, &desired).with_tags(&tags))?,
         }
     })?;
     Ok(PutDeliveryDestinationResponse {

@@ -140,12 +140,7 @@ pub(crate) async fn create_pipe(
         let text = "The account has too many pipes.";
         let full = Error::new(codes::SERVICE_QUOTA_EXCEEDED, text);
         plan.require_fewer_than::<Pipe>("", PIPES_MAX, full);
-        plan.create(NewDocument {
-            name: &name,
-            value: &pipe,
-            tags: &tags,
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(&name, &pipe).with_tags(&tags))?;
     })?;
     let current = if runs { "CREATING" } else { "STOPPED" };
     let pipe = (&pipe, &settings);

@@ -1,7 +1,5 @@
 //! The requests for the configuration of a bucket's events.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use hearth_core::Arn;
 use hearth_kit::{Context, NewDocument};
@@ -98,12 +96,10 @@ async fn put(
     if entries.is_empty() {
         plan.remove::<BucketNotifications>(bucket);
     } else {
-        plan.write(NewDocument {
-            name: bucket,
-            value: &BucketNotifications { region, entries },
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?;
+        plan.write(NewDocument::new(
+            bucket,
+            &BucketNotifications { region, entries },
+        ))?;
     }
     cx.commit(plan).await?;
     Ok(Response::new(Bytes::new()))

@@ -75,12 +75,7 @@ impl BucketOwner {
             if let Some(owner) = Self::read(cx, bucket).await? {
                 return Ok(Some(owner));
             }
-            plan.create(NewDocument {
-                name: bucket,
-                value: &Self(cx.account().clone()),
-                tags: &BTreeMap::new(),
-                secret: None,
-            })?;
+            plan.create(NewDocument::new(bucket, &Self(cx.account().clone())))?;
         })?;
         Ok(None)
     }

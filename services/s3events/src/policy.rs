@@ -2,7 +2,6 @@
 //! the other settings of the bucket. Source:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucket-policies.html>
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hearth_core::policy::Policy;
@@ -66,12 +65,7 @@ pub(crate) fn plan_policy(
     policy: Option<&BucketPolicy>,
 ) -> Result<(), Error> {
     match policy {
-        Some(value) => plan.write(NewDocument {
-            name: bucket,
-            value,
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?,
+        Some(value) => plan.write(NewDocument::new(bucket, value))?,
         None => plan.remove::<BucketPolicy>(bucket),
     }
     Ok(())

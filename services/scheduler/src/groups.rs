@@ -54,15 +54,16 @@ async fn insert_group(
     let full = Error::new(codes::SERVICE_QUOTA_EXCEEDED, text);
     plan.require_fewer_than::<Group>("", GROUPS_MAX, full);
     let token = token.cloned();
-    plan.create(NewDocument {
-        name,
-        value: &Group {
-            origin: CreationInfo { created_ms, token },
-            modified_ms: created_ms,
-        },
-        tags,
-        secret: None,
-    })?;
+    plan.create(
+        NewDocument::new(
+            name,
+            &Group {
+                origin: CreationInfo { created_ms, token },
+                modified_ms: created_ms,
+            },
+        )
+        .with_tags(tags),
+    )?;
     cx.commit(plan).await
 }
 

@@ -1,7 +1,5 @@
 //! Schedules: their lifecycle and their settings.
 
-use std::collections::BTreeMap;
-
 use hearth_aws_protocol::Timestamp;
 use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, transact};
 
@@ -122,12 +120,7 @@ pub(crate) async fn create_schedule(
         let text = "The account has too many schedules.";
         let full = Error::new(codes::SERVICE_QUOTA_EXCEEDED, text);
         plan.require_fewer_than::<Schedule>("", SCHEDULES_MAX, full);
-        plan.create(NewDocument {
-            name: &name,
-            value: &schedule,
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(&name, &schedule))?;
     })?;
     Ok(created)
 }

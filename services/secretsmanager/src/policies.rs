@@ -1,7 +1,5 @@
 //! Resource policies of secrets. `access` evaluates them.
 
-use std::collections::BTreeMap;
-
 use hearth_core::policy::{Effect, Policy, Principal, Statement};
 use hearth_kit::{Context, Error, NewDocument};
 
@@ -50,12 +48,7 @@ pub(crate) async fn put_resource_policy(
             let text = "The resource policy grants access to everybody, and BlockPublicPolicy forbids this.";
             return Err(Error::new(codes::PUBLIC_POLICY, text));
         }
-        plan.write(NewDocument {
-            name: &secret.name,
-            value: &ResourcePolicy { text: text.clone() },
-            tags: &BTreeMap::new(),
-            secret: None,
-        })
+        plan.write(NewDocument::new(&secret.name, &ResourcePolicy { text: text.clone() }))
     })
     .await?;
     Ok(PutResourcePolicyResponse {

@@ -68,12 +68,7 @@ pub(crate) async fn create_secret(
         if let Some(value) = &value {
             value.add(cx, &mut plan, &name, &mut secret, &[]).await?;
         }
-        plan.create(NewDocument {
-            name: &name,
-            value: &secret,
-            tags: &tags,
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(&name, &secret).with_tags(&tags))?;
         if cx.commit(plan).await? {
             return Ok(created(names::arn(cx, &name, &secret.suffix), name, value));
         }

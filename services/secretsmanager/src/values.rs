@@ -1,7 +1,5 @@
 //! The values of secrets: reading and writing versions, and moving their labels.
 
-use std::collections::BTreeMap;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_aws_protocol::Blob;
@@ -90,14 +88,15 @@ impl NewValue {
             plan.remove::<StoredValue>(&StoredValue::name(name, &id));
         }
         secret.changed_ms = now_ms;
-        plan.write(NewDocument {
-            name: &StoredValue::name(name, &self.token),
-            value: &StoredValue {
-                is_binary: self.is_binary,
-            },
-            tags: &BTreeMap::new(),
-            secret: Some(&self.text),
-        })
+        plan.write(
+            NewDocument::new(
+                &StoredValue::name(name, &self.token),
+                &StoredValue {
+                    is_binary: self.is_binary,
+                },
+            )
+            .with_secret(&self.text),
+        )
     }
 
     /// Whether the request is a repeat, which means that the secret already has a version with this

@@ -1,8 +1,6 @@
 //! The registry of mobile apps and devices. Hearth stores it so that applications that register
 //! their devices work, but cannot reach the push services: messages for devices are rejected.
 
-use std::collections::BTreeMap;
-
 use hearth_kit::{
     Context, DocumentType, Error, NewDocument, StoredDocument, too_many_writers, transact,
 };
@@ -166,14 +164,15 @@ pub(crate) async fn create_application(
                 plan.require_fewer_than::<PushApp>("", APPS_MAX, invalid(text));
             }
         }
-        plan.write(NewDocument {
-            name: &document,
-            value: &PushApp {
-                attributes: attributes.clone(),
-            },
-            tags: &BTreeMap::new(),
-            secret: Some(&secret),
-        })?;
+        plan.write(
+            NewDocument::new(
+                &document,
+                &PushApp {
+                    attributes: attributes.clone(),
+                },
+            )
+            .with_secret(&secret),
+        )?;
     })?;
     Ok(CreatePlatformApplicationResponse {
         platform_application_arn: Some(arn_of(cx, &format!("app/{document}"))),
@@ -305,14 +304,12 @@ pub(crate) async fn create_endpoint(
                 plan.unchanged(&app);
                 let full = invalid("The application has too many endpoints.");
                 plan.require_fewer_than::<Device>(&format!("{}/", app.name), DEVICES_MAX, full);
-                plan.create(NewDocument {
-                    name: &name,
-                    value: &Device {
+                plan.create(NewDocument::new(
+                    &name,
+                    &Device {
                         attributes: attributes.clone(),
                     },
-                    tags: &BTreeMap::new(),
-                    secret: None,
-                })?;
+                ))?;
                 if !cx.commit(plan).await? {
                     continue;
                 }

@@ -1,7 +1,7 @@
 //! Signs SNS messages. Each account has one signing key and certificate, which are created when it
 //! publishes its first message. The controllers store the private key encrypted.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -77,12 +77,7 @@ async fn signer(home: &Context) -> Result<Arc<Signer>, Error> {
         }
         let (secret, pem) = generate_certificate().map_err(broken)?;
         let id = home.uuid().replace('-', "");
-        plan.create(NewDocument {
-            name: CURRENT,
-            value: &Certificate { id, pem },
-            tags: &BTreeMap::new(),
-            secret: Some(&secret),
-        })?;
+        plan.create(NewDocument::new(CURRENT, &Certificate { id, pem }).with_secret(&secret))?;
         home.commit(plan).await?;
     }
     Err(too_many_writers())

@@ -1,8 +1,6 @@
 //! The settings for text messages. Hearth stores them, so that applications that set them can be
 //! deployed, but sends no text messages.
 
-use std::collections::BTreeMap;
-
 use hearth_kit::{Context, DocumentType, Error, NewDocument, transact};
 use serde::{Deserialize, Serialize};
 
@@ -73,12 +71,7 @@ pub(crate) async fn set(
         }
         let mut settings = found.map(|found| found.value).unwrap_or_default();
         settings.attributes.extend(requested.clone());
-        plan.write(NewDocument {
-            name: NAME,
-            value: &settings,
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?;
+        plan.write(NewDocument::new(NAME, &settings))?;
     })?;
     Ok(SetSMSAttributesResponse::default())
 }

@@ -1,8 +1,6 @@
 //! Subscriptions: their lifecycle, confirmation and attributes. `endpoints` has the rules for
 //! receivers.
 
-use std::collections::BTreeMap;
-
 use hearth_kit::{Context, Error, NewDocument, StoredDocument, Target, transact};
 use sha2::{Digest as _, Sha256};
 
@@ -167,12 +165,7 @@ async fn create_subscription(
         let text = "The topic has too many subscriptions.";
         let full = Error::new(codes::SUBSCRIPTION_LIMIT_EXCEEDED, text);
         plan.require_fewer_than::<Subscription>(&format!("{}/", arn.name), SUBSCRIPTIONS_MAX, full);
-        plan.create(NewDocument {
-            name,
-            value: &new,
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(name, &new))?;
     })?;
     Ok(new)
 }
@@ -243,12 +236,7 @@ async fn restore(home: &Context, arn: &TopicArn, name: &str, token: &str) -> Res
         }
         plan.unchanged(&topic);
         plan.delete(&cancelled);
-        plan.create(NewDocument {
-            name,
-            value: subscription,
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(name, subscription))?;
     })
 }
 
@@ -293,15 +281,13 @@ pub(crate) async fn cancel(
             for one in old.iter().filter(is_old).filter(|one| one.name != name) {
                 plan.remove::<CancelledSubscription>(&one.name);
             }
-            plan.write(NewDocument {
-                name: &name,
-                value: &CancelledSubscription {
+            plan.write(NewDocument::new(
+                &name,
+                &CancelledSubscription {
                     subscription: subscription.clone(),
                     cancelled_ms: now,
                 },
-                tags: &BTreeMap::new(),
-                secret: None,
-            })?;
+            ))?;
         }
         (subscription, is_notified)
     })?;

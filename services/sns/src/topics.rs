@@ -101,12 +101,7 @@ pub(crate) async fn create_topic(
             "The account has too many topics.",
         );
         plan.require_fewer_than::<Topic>("", TOPICS_MAX, full);
-        plan.create(NewDocument {
-            name: &name,
-            value: &topic,
-            tags: &tags,
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(&name, &topic).with_tags(&tags))?;
     })?;
     Ok(CreateTopicResponse {
         topic_arn: Some(arn),

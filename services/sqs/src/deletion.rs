@@ -2,7 +2,6 @@
 //! learn of the deletion a moment later. So the creation of a new queue with the same name waits
 //! for that moment to pass.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -68,12 +67,7 @@ pub(crate) async fn delete_queue(cx: &Context, input: DeleteQueueRequest) -> Res
             id: found.value.id.clone(),
             at_ms: cx.platform.unix_ms(),
         };
-        plan.write(NewDocument {
-            name: &address.name,
-            value: &tombstone,
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?;
+        plan.write(NewDocument::new(&address.name, &tombstone))?;
         (found, tombstone)
     })?;
     let target = found.value.target(&address);

@@ -3,7 +3,6 @@
 //! A task is a pending delivery of the queue (`hearth_kit::deliveries`): whichever gateway runs an
 //! attempt resumes where the last one stopped. Its document has the state that clients see.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -167,12 +166,7 @@ pub(crate) async fn start_message_move_task(
             .iter()
             .skip(RETAINED_MAX - 1)
             .for_each(|old| plan.delete(old));
-        plan.create(NewDocument {
-            name: &name,
-            value: &task,
-            tags: &BTreeMap::new(),
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(&name, &task))?;
         // Queue the delivery that runs the task before the commit. Otherwise a crash of this
         // gateway between the two steps would leave a task that stays active forever and never
         // runs.

@@ -66,12 +66,7 @@ pub(crate) async fn create_queue(
             earlier_scope: None,
             purged_ms: None,
         };
-        plan.create(NewDocument {
-            name: &address.name,
-            value: &queue,
-            tags: &tags,
-            secret: None,
-        })?;
+        plan.create(NewDocument::new(&address.name, &queue).with_tags(&tags))?;
     })?;
     metrics::depths(cx, &address, QueueCounts::default());
     Ok(CreateQueueResult { queue_url })

@@ -3,7 +3,6 @@
 //! <https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/access-control-resource-based.html>,
 //! <https://docs.aws.amazon.com/streams/latest/dev/controlling-access.html>
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hearth_aws_client::Service;
@@ -227,12 +226,7 @@ impl PolicyTarget<'_> {
                 (Some(found), None) => plan.delete(&found),
                 (Some(found), Some(new)) if found.value.policy == new.policy => return Ok(old_id),
                 (Some(found), Some(value)) => plan.replace(&StoredDocument { value, ..found })?,
-                (None, Some(value)) => plan.create(NewDocument {
-                    name,
-                    value: &value,
-                    tags: &BTreeMap::new(),
-                    secret: None,
-                })?,
+                (None, Some(value)) => plan.create(NewDocument::new(name, &value))?,
             }
             (old_id, revision_id)
         })?;

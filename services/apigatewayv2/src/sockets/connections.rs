@@ -3,7 +3,7 @@
 //! others forward requests to it. Source:
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/apigateway-how-to-call-websocket-api-connections.html>
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -157,12 +157,7 @@ pub(super) async fn open(cx: &Context, connection: &Connection, client: Sender<M
     let Some(mut plan) = cx.attempts().next() else {
         return false;
     };
-    let written = plan.write(NewDocument {
-        name: &connection.document(),
-        value: &location,
-        tags: &BTreeMap::new(),
-        secret: None,
-    });
+    let written = plan.write(NewDocument::new(&connection.document(), &location));
     let is_known = written.is_ok() && cx.commit(plan).await.is_ok();
     if !is_known {
         connections.all().remove(&connection.id);

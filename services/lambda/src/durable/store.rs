@@ -245,12 +245,7 @@ async fn write(
     }
     draft.head.times.due = draft.due(cx.platform.unix_ms());
     draft.head.times.has_open_chain = draft.state.has_open_chain();
-    let head = NewDocument {
-        name: key,
-        value: &draft.head,
-        tags: &Default::default(),
-        secret: None,
-    };
+    let head = NewDocument::new(key, &draft.head);
     match before {
         Some(before) => {
             plan.unchanged(before);
@@ -304,12 +299,7 @@ async fn put_page(
         let blob = Blob { digest, size_bytes };
         Page::Encrypted { blob, key }
     };
-    let new = NewDocument {
-        name,
-        value: &page,
-        tags: &Default::default(),
-        secret: None,
-    };
+    let new = NewDocument::new(name, &page);
     plan.write(new).map_err(from_kit_error)
 }
 
