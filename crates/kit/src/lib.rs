@@ -92,7 +92,7 @@ pub use platform::{Invocation, InvocationOutput, Platform, ServiceCall};
 pub use raw_input::InputWithMembers;
 pub use service::{
     ArnScope, BackgroundTaskFn, BackgroundTaskFuture, BodyLimit, EventStreamBody, HandlerFuture,
-    PeriodicTaskFn, PeriodicTaskFuture, Service, StreamHandlerFuture, ValidateFn,
+    HandlerResult, PeriodicTaskFn, PeriodicTaskFuture, Service, StreamHandlerFuture, ValidateFn,
 };
 pub use socket::{Message, Socket, SocketSessionFuture, WebSocketUpgrade};
 pub use source::RequestSource;

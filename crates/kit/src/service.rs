@@ -171,6 +171,36 @@ where
     }
 }
 
+/// The result of a handler that serializes its own output.
+pub type HandlerResult = Result<SerializedOutput, Error>;
+
+/// An asynchronous function with a context, an operation's name and the untyped input members. The
+/// trait is implemented for all such functions, and must not be implemented by hand.
+pub trait UntypedHandler<'a> {
+    /// Calls the function.
+    fn start(
+        self,
+        cx: &'a Context,
+        operation: &'static str,
+        input: InputMembers,
+    ) -> HandlerFuture<'a>;
+}
+
+impl<'a, F, Fut> UntypedHandler<'a> for F
+where
+    F: FnOnce(&'a Context, &'static str, InputMembers) -> Fut,
+    Fut: Future<Output = HandlerResult> + Send + 'a,
+{
+    fn start(
+        self,
+        cx: &'a Context,
+        operation: &'static str,
+        input: InputMembers,
+    ) -> HandlerFuture<'a> {
+        Box::pin(self(cx, operation, input))
+    }
+}
+
 /// An asynchronous function that starts a streamed response. The trait is implemented for all such
 /// functions, and must not be implemented by hand.
 pub trait StreamHandler<'a, I> {
@@ -475,6 +505,17 @@ impl Service {
             self.handlers.insert(operation, run);
         }
         self
+    }
+
+    /// Does the same as [`Self::on_each`] for an `async fn`.
+    #[must_use]
+    pub fn on_untyped<F>(self, operations: &[&'static str], handler: F) -> Self
+    where
+        F: for<'a> UntypedHandler<'a> + Copy + Send + Sync + 'static,
+    {
+        self.on_each(operations, move |cx, operation, members| {
+            handler.start(cx, operation, members)
+        })
     }
 
     /// Returns the names of the operations that have a handler.

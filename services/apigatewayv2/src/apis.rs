@@ -3,7 +3,7 @@
 use hearth_apigateway_shared::roles::RoleUses;
 use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
 use hearth_kit::{
-    Context, Error, HandlerFuture, NewDocument, StoredDocument, TagError, TagRequest, TagRules,
+    Context, Error, HandlerResult, NewDocument, StoredDocument, TagError, TagRequest, TagRules,
     Tags, transact,
 };
 use serde_json::{Value, json};
@@ -28,37 +28,31 @@ const DELETED: usize = 50;
 const QUICK: [&str; 3] = ["CredentialsArn", "RouteKey", "Target"];
 
 /// Creates an API. With a `Target`, the API gets a route to the target and a stage.
-pub(crate) fn create<'a>(
-    cx: &'a Context,
-    operation: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let mut members = members.named;
-        let [credentials, key, target] = QUICK.map(|name| members.remove(name));
-        let quick = match target {
-            None if key.is_some() => {
-                return Err(bad_request("RouteKey needs a Target."));
-            }
-            target => target.map(|target| (target, key, credentials)),
-        };
-        let mut definition = Definition::default();
-        if let Some((target, key, credentials)) = quick.clone() {
-            if text(&members, "ProtocolType") != Some("HTTP") {
-                return Err(bad_request("Quick create is supported only for HTTP APIs"));
-            }
-            quick_create(cx, &mut definition, target, key, credentials)?;
+pub(crate) async fn create(cx: &Context, operation: &str, members: InputMembers) -> HandlerResult {
+    let mut members = members.named;
+    let [credentials, key, target] = QUICK.map(|name| members.remove(name));
+    let quick = match target {
+        None if key.is_some() => {
+            return Err(bad_request("RouteKey needs a Target."));
         }
-        let found = store_new_api(cx, members, definition).await?;
-        if quick.is_some() {
-            let stage = json!({
-                "StageName": "$default", "AutoDeploy": true, "ApiGatewayManaged": true,
-            });
-            let stage = stage.as_object().cloned().unwrap_or_default();
-            stages::create_stage(cx, &found.name, stage).await?;
+        target => target.map(|target| (target, key, credentials)),
+    };
+    let mut definition = Definition::default();
+    if let Some((target, key, credentials)) = quick.clone() {
+        if text(&members, "ProtocolType") != Some("HTTP") {
+            return Err(bad_request("Quick create is supported only for HTTP APIs"));
         }
-        build_response(operation, response_members(cx, found))
-    })
+        quick_create(cx, &mut definition, target, key, credentials)?;
+    }
+    let found = store_new_api(cx, members, definition).await?;
+    if quick.is_some() {
+        let stage = json!({
+            "StageName": "$default", "AutoDeploy": true, "ApiGatewayManaged": true,
+        });
+        let stage = stage.as_object().cloned().unwrap_or_default();
+        stages::create_stage(cx, &found.name, stage).await?;
+    }
+    build_response(operation, response_members(cx, found))
 }
 
 /// Adds an integration with the target, and a route to it.
@@ -190,59 +184,41 @@ fn id_of(members: &InputMembers) -> String {
     text(&members.named, "ApiId").unwrap_or_default().to_owned()
 }
 
-pub(crate) fn get<'a>(
-    cx: &'a Context,
-    operation: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let id = id_of(&members);
-        let found = cx.get::<Api>(&id).await?;
-        let found = found.ok_or_else(|| not_found("API", &id))?;
-        build_response(operation, response_members(cx, found))
-    })
+pub(crate) async fn get(cx: &Context, operation: &str, members: InputMembers) -> HandlerResult {
+    let id = id_of(&members);
+    let found = cx.get::<Api>(&id).await?;
+    let found = found.ok_or_else(|| not_found("API", &id))?;
+    build_response(operation, response_members(cx, found))
 }
 
-pub(crate) fn get_all<'a>(
-    cx: &'a Context,
-    operation: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let (limit, after) = limits(&members.named)?;
-        let take = |found| Some(response_members(cx, found));
-        let (items, next) = cx.list::<Api, _>("", after, limit, take).await?;
-        list(operation, items, next)
-    })
+pub(crate) async fn get_all(cx: &Context, operation: &str, members: InputMembers) -> HandlerResult {
+    let (limit, after) = limits(&members.named)?;
+    let take = |found| Some(response_members(cx, found));
+    let (items, next) = cx.list::<Api, _>("", after, limit, take).await?;
+    list(operation, items, next)
 }
 
 /// Changes the settings of an API. A `Target` and a `RouteKey` are for APIs that CreateApi
 /// quick-created from a target.
-pub(crate) fn update<'a>(
-    cx: &'a Context,
-    operation: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let id = id_of(&members);
-        let mut members = members.named;
-        // Ignore `ProtocolType` and `Tags`. CloudFormation sends all properties of an API, but
-        // UpdateApi does not change these two.
-        members.retain(|name, _| !["ProtocolType", "Tags"].contains(&name.as_str()));
-        let quick = QUICK.map(|name| members.remove(name));
-        if quick.iter().any(Option::is_some) {
-            change(cx, &id, |api| retarget(api, &quick)).await?;
-        }
-        let change = |found: &mut StoredDocument<Api>| {
-            found.value.0.extend(members.clone());
-            found.value.0.retain(|_, value| value.as_str() != Some(""));
-            check(&found.value.0)?;
-            Ok(found.clone())
-        };
-        let found = cx.update::<Api, _>(&id, change).await?;
-        let found = found.ok_or_else(|| not_found("API", &id))?;
-        build_response(operation, response_members(cx, found))
-    })
+pub(crate) async fn update(cx: &Context, operation: &str, members: InputMembers) -> HandlerResult {
+    let id = id_of(&members);
+    let mut members = members.named;
+    // Ignore `ProtocolType` and `Tags`. CloudFormation sends all properties of an API, but
+    // UpdateApi does not change these two.
+    members.retain(|name, _| !["ProtocolType", "Tags"].contains(&name.as_str()));
+    let quick = QUICK.map(|name| members.remove(name));
+    if quick.iter().any(Option::is_some) {
+        change(cx, &id, |api| retarget(api, &quick)).await?;
+    }
+    let change = |found: &mut StoredDocument<Api>| {
+        found.value.0.extend(members.clone());
+        found.value.0.retain(|_, value| value.as_str() != Some(""));
+        check(&found.value.0)?;
+        Ok(found.clone())
+    };
+    let found = cx.update::<Api, _>(&id, change).await?;
+    let found = found.ok_or_else(|| not_found("API", &id))?;
+    build_response(operation, response_members(cx, found))
 }
 
 fn retarget(api: &mut ApiUpdate, quick: &[Option<Value>; 3]) -> Result<(), Error> {
@@ -271,53 +247,41 @@ fn retarget(api: &mut ApiUpdate, quick: &[Option<Value>; 3]) -> Result<(), Error
     Ok(())
 }
 
-pub(crate) fn delete_cors<'a>(
-    cx: &'a Context,
-    _: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let id = id_of(&members);
-        let change = |found: &mut StoredDocument<Api>| {
-            found.value.0.remove("CorsConfiguration");
-            Ok(())
-        };
-        let changed = cx.update::<Api, _>(&id, change).await?;
-        changed.ok_or_else(|| not_found("API", &id))?;
-        Ok(SerializedOutput::default())
-    })
+pub(crate) async fn delete_cors(cx: &Context, _: &str, members: InputMembers) -> HandlerResult {
+    let id = id_of(&members);
+    let change = |found: &mut StoredDocument<Api>| {
+        found.value.0.remove("CorsConfiguration");
+        Ok(())
+    };
+    let changed = cx.update::<Api, _>(&id, change).await?;
+    changed.ok_or_else(|| not_found("API", &id))?;
+    Ok(SerializedOutput::default())
 }
 
 /// Deletes an API with all its parts.
-pub(crate) fn delete<'a>(
-    cx: &'a Context,
-    _: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let id = id_of(&members);
-        let prefix = format!("{id}/");
-        // Delete the deployments in batches, one per attempt, because a transaction has at most 100
-        // writes.
-        for mut plan in cx.attempts() {
-            let api = ApiUpdate::read(cx, &id).await?;
-            let (deployments, more) = cx.scan::<Deployment>(&prefix, None, DELETED).await?;
-            for deployment in &deployments {
-                plan.remove::<Deployment>(&deployment.name);
-            }
-            if !more {
-                plan.delete(&api.api);
-                plan.delete(&api.definition);
-                for stage in &api.stages {
-                    plan.remove::<Stage>(&stage.name);
-                }
-            }
-            if cx.commit(plan).await? && !more {
-                return Ok(SerializedOutput::default());
+pub(crate) async fn delete(cx: &Context, _: &str, members: InputMembers) -> HandlerResult {
+    let id = id_of(&members);
+    let prefix = format!("{id}/");
+    // Delete the deployments in batches, one per attempt, because a transaction has at most 100
+    // writes.
+    for mut plan in cx.attempts() {
+        let api = ApiUpdate::read(cx, &id).await?;
+        let (deployments, more) = cx.scan::<Deployment>(&prefix, None, DELETED).await?;
+        for deployment in &deployments {
+            plan.remove::<Deployment>(&deployment.name);
+        }
+        if !more {
+            plan.delete(&api.api);
+            plan.delete(&api.definition);
+            for stage in &api.stages {
+                plan.remove::<Stage>(&stage.name);
             }
         }
-        Err(hearth_kit::too_many_writers())
-    })
+        if cx.commit(plan).await? && !more {
+            return Ok(SerializedOutput::default());
+        }
+    }
+    Err(hearth_kit::too_many_writers())
 }
 
 pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {

@@ -7,7 +7,7 @@ use hearth_apigateway_shared::domains::{
 };
 use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
 use hearth_kit::{
-    Context, DocumentType as _, Error, HandlerFuture, NewDocument, StoredDocument, transact,
+    Context, DocumentType as _, Error, HandlerResult, NewDocument, StoredDocument, transact,
 };
 use serde_json::{Value, json};
 
@@ -80,50 +80,44 @@ fn check_supported(members: &MemberMap) -> Result<(), Error> {
     }
 }
 
-pub(crate) fn create<'a>(
-    cx: &'a Context,
-    operation: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let mut members = members.named;
-        let name = name_of(&members);
-        check_name(cx, Domain::KIND, &name).map_err(|error| match error {
-            DomainError::Invalid => bad_request("The domain name is invalid."),
-            DomainError::Reserved => {
-                bad_request("The domain is one at which clients reach the cluster.")
-            }
-            DomainError::Taken => conflict("The domain name you provided already exists."),
-        })?;
-        check_supported(&members)?;
-        let tags = TAGS.create(Some(pairs(members.remove("Tags").as_ref())))?;
-        members.insert("DomainName".to_owned(), name.clone().into());
-        members.insert(
-            "ApiMappingSelectionExpression".to_owned(),
-            "$request.basepath".into(),
-        );
-        complete(&mut members, &cx.region);
-        let mut found = StoredDocument {
-            name,
-            revision: 0,
-            value: Domain {
-                members,
-                mappings: BTreeMap::new(),
-            },
-            tags,
-            secret: None,
-        };
-        transact!(cx, |plan| {
-            if cx.get::<Domain>(&found.name).await?.is_some() {
-                return Err(conflict("The domain name you provided already exists."));
-            }
-            let rejection = too_many("Maximum number of domain names has been reached.");
-            plan.require_fewer_than::<Domain>("", DOMAINS_MAX, rejection);
-            plan.create(NewDocument::new(&found.name, &found.value).with_tags(&found.tags))?;
-        })?;
-        found.revision = 1;
-        build_response(operation, shown(cx, &found))
-    })
+pub(crate) async fn create(cx: &Context, operation: &str, members: InputMembers) -> HandlerResult {
+    let mut members = members.named;
+    let name = name_of(&members);
+    check_name(cx, Domain::KIND, &name).map_err(|error| match error {
+        DomainError::Invalid => bad_request("The domain name is invalid."),
+        DomainError::Reserved => {
+            bad_request("The domain is one at which clients reach the cluster.")
+        }
+        DomainError::Taken => conflict("The domain name you provided already exists."),
+    })?;
+    check_supported(&members)?;
+    let tags = TAGS.create(Some(pairs(members.remove("Tags").as_ref())))?;
+    members.insert("DomainName".to_owned(), name.clone().into());
+    members.insert(
+        "ApiMappingSelectionExpression".to_owned(),
+        "$request.basepath".into(),
+    );
+    complete(&mut members, &cx.region);
+    let mut found = StoredDocument {
+        name,
+        revision: 0,
+        value: Domain {
+            members,
+            mappings: BTreeMap::new(),
+        },
+        tags,
+        secret: None,
+    };
+    transact!(cx, |plan| {
+        if cx.get::<Domain>(&found.name).await?.is_some() {
+            return Err(conflict("The domain name you provided already exists."));
+        }
+        let rejection = too_many("Maximum number of domain names has been reached.");
+        plan.require_fewer_than::<Domain>("", DOMAINS_MAX, rejection);
+        plan.create(NewDocument::new(&found.name, &found.value).with_tags(&found.tags))?;
+    })?;
+    found.revision = 1;
+    build_response(operation, shown(cx, &found))
 }
 
 async fn found(cx: &Context, members: &MemberMap) -> Result<StoredDocument<Domain>, Error> {
@@ -132,58 +126,36 @@ async fn found(cx: &Context, members: &MemberMap) -> Result<StoredDocument<Domai
     found.ok_or_else(|| missing(&name))
 }
 
-pub(crate) fn get<'a>(
-    cx: &'a Context,
-    operation: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move { build_response(operation, shown(cx, &found(cx, &members.named).await?)) })
+pub(crate) async fn get(cx: &Context, operation: &str, members: InputMembers) -> HandlerResult {
+    build_response(operation, shown(cx, &found(cx, &members.named).await?))
 }
 
-pub(crate) fn get_all<'a>(
-    cx: &'a Context,
-    operation: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let (limit, after) = limits(&members.named)?;
-        let take = |found| Some(shown(cx, &found));
-        let (items, next) = cx.list::<Domain, _>("", after, limit, take).await?;
-        list(operation, items, next)
-    })
+pub(crate) async fn get_all(cx: &Context, operation: &str, members: InputMembers) -> HandlerResult {
+    let (limit, after) = limits(&members.named)?;
+    let take = |found| Some(shown(cx, &found));
+    let (items, next) = cx.list::<Domain, _>("", after, limit, take).await?;
+    list(operation, items, next)
 }
 
-pub(crate) fn update<'a>(
-    cx: &'a Context,
-    operation: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let name = name_of(&members.named);
-        check_supported(&members.named)?;
-        let change = |found: &mut StoredDocument<Domain>| {
-            let mut requested = members.named.clone();
-            requested.remove("DomainName");
-            found.value.members.extend(requested);
-            complete(&mut found.value.members, &cx.region);
-            Ok(shown(cx, found))
-        };
-        let changed = cx.update(&name, change).await?;
-        build_response(operation, changed.ok_or_else(|| missing(&name))?)
-    })
+pub(crate) async fn update(cx: &Context, operation: &str, members: InputMembers) -> HandlerResult {
+    let name = name_of(&members.named);
+    check_supported(&members.named)?;
+    let change = |found: &mut StoredDocument<Domain>| {
+        let mut requested = members.named.clone();
+        requested.remove("DomainName");
+        found.value.members.extend(requested);
+        complete(&mut found.value.members, &cx.region);
+        Ok(shown(cx, found))
+    };
+    let changed = cx.update(&name, change).await?;
+    build_response(operation, changed.ok_or_else(|| missing(&name))?)
 }
 
-pub(crate) fn delete<'a>(
-    cx: &'a Context,
-    _: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        transact!(cx, |plan| {
-            plan.delete(&found(cx, &members.named).await?);
-        })?;
-        Ok(SerializedOutput::default())
-    })
+pub(crate) async fn delete(cx: &Context, _: &str, members: InputMembers) -> HandlerResult {
+    transact!(cx, |plan| {
+        plan.delete(&found(cx, &members.named).await?);
+    })?;
+    Ok(SerializedOutput::default())
 }
 
 /// Checks the target of a mapping.
@@ -229,97 +201,83 @@ fn put(
     }
 }
 
-pub(crate) fn create_mapping<'a>(
-    cx: &'a Context,
-    operation: &'static str,
+pub(crate) async fn create_mapping(
+    cx: &Context,
+    operation: &str,
     members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let mut mapping = members.named;
-        let (domain, id) = (name_of(&mapping), id(cx, 6));
-        mapping.remove("DomainName");
-        mapping.insert("ApiMappingId".to_owned(), id.clone().into());
-        check_target(cx, &mapping).await?;
-        let change = |found: &mut StoredDocument<Domain>| put(found, &id, mapping.clone());
-        let created = cx.update(&domain, change).await?;
-        build_response(operation, created.ok_or_else(|| missing(&domain))?)
-    })
+) -> HandlerResult {
+    let mut mapping = members.named;
+    let (domain, id) = (name_of(&mapping), id(cx, 6));
+    mapping.remove("DomainName");
+    mapping.insert("ApiMappingId".to_owned(), id.clone().into());
+    check_target(cx, &mapping).await?;
+    let change = |found: &mut StoredDocument<Domain>| put(found, &id, mapping.clone());
+    let created = cx.update(&domain, change).await?;
+    build_response(operation, created.ok_or_else(|| missing(&domain))?)
 }
 
-pub(crate) fn update_mapping<'a>(
-    cx: &'a Context,
-    operation: &'static str,
+pub(crate) async fn update_mapping(
+    cx: &Context,
+    operation: &str,
     members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let mut requested = members.named;
-        let domain = name_of(&requested);
-        requested.remove("DomainName");
-        let id = text(&requested, "ApiMappingId")
-            .unwrap_or_default()
-            .to_owned();
-        let changed = |found: &StoredDocument<Domain>| {
-            let mapping = found.value.mappings.get(&id);
-            let mut mapping = mapping.ok_or_else(|| not_found("ApiMapping", &id))?.clone();
-            mapping.extend(requested.clone());
-            Ok(mapping)
-        };
-        let before = cx.get::<Domain>(&domain).await?;
-        let before = before.ok_or_else(|| missing(&domain))?;
-        check_target(cx, &changed(&before)?).await?;
-        let change = |found: &mut StoredDocument<Domain>| {
-            let mapping = changed(found)?;
-            put(found, &id, mapping)
-        };
-        let created = cx.update(&domain, change).await?;
-        build_response(operation, created.ok_or_else(|| missing(&domain))?)
-    })
+) -> HandlerResult {
+    let mut requested = members.named;
+    let domain = name_of(&requested);
+    requested.remove("DomainName");
+    let id = text(&requested, "ApiMappingId")
+        .unwrap_or_default()
+        .to_owned();
+    let changed = |found: &StoredDocument<Domain>| {
+        let mapping = found.value.mappings.get(&id);
+        let mut mapping = mapping.ok_or_else(|| not_found("ApiMapping", &id))?.clone();
+        mapping.extend(requested.clone());
+        Ok(mapping)
+    };
+    let before = cx.get::<Domain>(&domain).await?;
+    let before = before.ok_or_else(|| missing(&domain))?;
+    check_target(cx, &changed(&before)?).await?;
+    let change = |found: &mut StoredDocument<Domain>| {
+        let mapping = changed(found)?;
+        put(found, &id, mapping)
+    };
+    let created = cx.update(&domain, change).await?;
+    build_response(operation, created.ok_or_else(|| missing(&domain))?)
 }
 
-pub(crate) fn get_mapping<'a>(
-    cx: &'a Context,
-    operation: &'static str,
+pub(crate) async fn get_mapping(
+    cx: &Context,
+    operation: &str,
     members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let found = found(cx, &members.named).await?;
-        let id = text(&members.named, "ApiMappingId").unwrap_or_default();
-        let mapping = found.value.mappings.get(id);
-        build_response(
-            operation,
-            mapping.ok_or_else(|| not_found("ApiMapping", id))?.clone(),
-        )
-    })
+) -> HandlerResult {
+    let found = found(cx, &members.named).await?;
+    let id = text(&members.named, "ApiMappingId").unwrap_or_default();
+    let mapping = found.value.mappings.get(id);
+    build_response(
+        operation,
+        mapping.ok_or_else(|| not_found("ApiMapping", id))?.clone(),
+    )
 }
 
-pub(crate) fn get_mappings<'a>(
-    cx: &'a Context,
-    operation: &'static str,
+pub(crate) async fn get_mappings(
+    cx: &Context,
+    operation: &str,
     members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let found = found(cx, &members.named).await?;
-        list(operation, found.value.mappings.into_values(), None)
-    })
+) -> HandlerResult {
+    let found = found(cx, &members.named).await?;
+    list(operation, found.value.mappings.into_values(), None)
 }
 
-pub(crate) fn delete_mapping<'a>(
-    cx: &'a Context,
-    _: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let (domain, id) = (
-            name_of(&members.named),
-            text(&members.named, "ApiMappingId"),
-        );
-        let id = id.unwrap_or_default();
-        let change = |found: &mut StoredDocument<Domain>| {
-            let removed = found.value.mappings.remove(id);
-            removed.map(drop).ok_or_else(|| not_found("ApiMapping", id))
-        };
-        let removed = cx.update(&domain, change).await?;
-        removed.ok_or_else(|| missing(&domain))?;
-        Ok(SerializedOutput::default())
-    })
+pub(crate) async fn delete_mapping(cx: &Context, _: &str, members: InputMembers) -> HandlerResult {
+    let (domain, id) = (
+        name_of(&members.named),
+        text(&members.named, "ApiMappingId"),
+    );
+    let id = id.unwrap_or_default();
+    let change = |found: &mut StoredDocument<Domain>| {
+        let removed = found.value.mappings.remove(id);
+        removed.map(drop).ok_or_else(|| not_found("ApiMapping", id))
+    };
+    let removed = cx.update(&domain, change).await?;
+    removed.ok_or_else(|| missing(&domain))?;
+    Ok(SerializedOutput::default())
 }

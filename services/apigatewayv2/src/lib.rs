@@ -49,22 +49,22 @@ pub fn service() -> Service {
         .with_component::<sockets::connections::OpenConnectionRegistry>()
         .with_component::<AccessLogs>()
         .with_background_task(access_log::work)
-        .on_each(&families::CREATE, parts::create)
-        .on_each(&families::GET, parts::get)
-        .on_each(&families::LIST, parts::get_all)
-        .on_each(&families::UPDATE, parts::update)
-        .on_each(&families::DELETE, parts::delete);
+        .on_untyped(&families::CREATE, parts::create)
+        .on_untyped(&families::GET, parts::get)
+        .on_untyped(&families::LIST, parts::get_all)
+        .on_untyped(&families::UPDATE, parts::update)
+        .on_untyped(&families::DELETE, parts::delete);
     on_domains(on_stages(service))
-        .on_each(&["CreateApi"], apis::create)
-        .on_each(&["GetApi"], apis::get)
-        .on_each(&["GetApis"], apis::get_all)
-        .on_each(&["UpdateApi"], apis::update)
-        .on_each(&["DeleteApi"], apis::delete)
-        .on_each(&["DeleteCorsConfiguration"], apis::delete_cors)
-        .on_each(&["DeleteRouteRequestParameter"], parts::delete_parameter)
-        .on_each(&["ImportApi"], openapi::import)
-        .on_each(&["ReimportApi"], openapi::reimport)
-        .on_each(&["ExportApi"], openapi::export)
+        .on_untyped(&["CreateApi"], apis::create)
+        .on_untyped(&["GetApi"], apis::get)
+        .on_untyped(&["GetApis"], apis::get_all)
+        .on_untyped(&["UpdateApi"], apis::update)
+        .on_untyped(&["DeleteApi"], apis::delete)
+        .on_untyped(&["DeleteCorsConfiguration"], apis::delete_cors)
+        .on_untyped(&["DeleteRouteRequestParameter"], parts::delete_parameter)
+        .on_untyped(&["ImportApi"], openapi::import)
+        .on_untyped(&["ReimportApi"], openapi::reimport)
+        .on_untyped(&["ExportApi"], openapi::export)
         .on_tags(
             &["TagResource", "UntagResource", "GetTags"],
             apis::TAGS,
@@ -74,34 +74,34 @@ pub fn service() -> Service {
 
 fn on_stages(service: Service) -> Service {
     service
-        .on_each(&["CreateStage"], stages::create)
-        .on_each(&["GetStage"], stages::get)
-        .on_each(&["GetStages"], stages::get_all)
-        .on_each(&["UpdateStage"], stages::update)
-        .on_each(&["DeleteStage"], stages::delete)
-        .on_each(&["ResetAuthorizersCache"], stages::reset_authorizers)
-        .on_each(
+        .on_untyped(&["CreateStage"], stages::create)
+        .on_untyped(&["GetStage"], stages::get)
+        .on_untyped(&["GetStages"], stages::get_all)
+        .on_untyped(&["UpdateStage"], stages::update)
+        .on_untyped(&["DeleteStage"], stages::delete)
+        .on_untyped(&["ResetAuthorizersCache"], stages::reset_authorizers)
+        .on_untyped(
             &["DeleteAccessLogSettings"],
             stages::delete_access_log_settings,
         )
-        .on_each(&["DeleteRouteSettings"], stages::delete_route_settings)
-        .on_each(&["CreateDeployment"], deployments::create)
-        .on_each(&["GetDeployment"], deployments::get)
-        .on_each(&["GetDeployments"], deployments::get_all)
-        .on_each(&["UpdateDeployment"], deployments::update)
-        .on_each(&["DeleteDeployment"], deployments::delete)
+        .on_untyped(&["DeleteRouteSettings"], stages::delete_route_settings)
+        .on_untyped(&["CreateDeployment"], deployments::create)
+        .on_untyped(&["GetDeployment"], deployments::get)
+        .on_untyped(&["GetDeployments"], deployments::get_all)
+        .on_untyped(&["UpdateDeployment"], deployments::update)
+        .on_untyped(&["DeleteDeployment"], deployments::delete)
 }
 
 fn on_domains(service: Service) -> Service {
     service
-        .on_each(&["CreateDomainName"], domains::create)
-        .on_each(&["GetDomainName"], domains::get)
-        .on_each(&["GetDomainNames"], domains::get_all)
-        .on_each(&["UpdateDomainName"], domains::update)
-        .on_each(&["DeleteDomainName"], domains::delete)
-        .on_each(&["CreateApiMapping"], domains::create_mapping)
-        .on_each(&["GetApiMapping"], domains::get_mapping)
-        .on_each(&["GetApiMappings"], domains::get_mappings)
-        .on_each(&["UpdateApiMapping"], domains::update_mapping)
-        .on_each(&["DeleteApiMapping"], domains::delete_mapping)
+        .on_untyped(&["CreateDomainName"], domains::create)
+        .on_untyped(&["GetDomainName"], domains::get)
+        .on_untyped(&["GetDomainNames"], domains::get_all)
+        .on_untyped(&["UpdateDomainName"], domains::update)
+        .on_untyped(&["DeleteDomainName"], domains::delete)
+        .on_untyped(&["CreateApiMapping"], domains::create_mapping)
+        .on_untyped(&["GetApiMapping"], domains::get_mapping)
+        .on_untyped(&["GetApiMappings"], domains::get_mappings)
+        .on_untyped(&["UpdateApiMapping"], domains::update_mapping)
+        .on_untyped(&["DeleteApiMapping"], domains::delete_mapping)
 }

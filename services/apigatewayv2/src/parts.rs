@@ -1,7 +1,7 @@
 //! The operations on routes, integrations, authorizers, models and responses.
 
 use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
-use hearth_kit::{Context, Error, HandlerFuture, page};
+use hearth_kit::{Context, Error, HandlerResult, page};
 use serde_json::Value;
 
 use crate::change::{ApiUpdate, change, id};
@@ -81,43 +81,39 @@ impl PartRequest {
     }
 }
 
-pub(crate) fn create<'a>(
-    cx: &'a Context,
+pub(crate) async fn create(
+    cx: &Context,
     operation: &'static str,
     members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let mut request = PartRequest::new(operation, members)?;
-        request.id = id(cx, ID);
-        let part = change(cx, &request.api, |api| {
-            request.check_parent(&api.definition.value)?;
-            let mut part = request.members.clone();
-            part.insert(request.family.id.to_owned(), request.id.clone().into());
-            put(api, &request, part)
-        });
-        build_response(operation, part.await?)
-    })
+) -> HandlerResult {
+    let mut request = PartRequest::new(operation, members)?;
+    request.id = id(cx, ID);
+    let part = change(cx, &request.api, |api| {
+        request.check_parent(&api.definition.value)?;
+        let mut part = request.members.clone();
+        part.insert(request.family.id.to_owned(), request.id.clone().into());
+        put(api, &request, part)
+    });
+    build_response(operation, part.await?)
 }
 
-pub(crate) fn update<'a>(
-    cx: &'a Context,
+pub(crate) async fn update(
+    cx: &Context,
     operation: &'static str,
     members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let request = PartRequest::new(operation, members)?;
-        let part = change(cx, &request.api, |api| {
-            request.check_parent(&api.definition.value)?;
-            let found = api
-                .definition
-                .value
-                .part(request.family.kind, &request.key());
-            let mut part = found.ok_or_else(|| request.missing())?.clone();
-            part.extend(request.members.clone());
-            put(api, &request, part)
-        });
-        build_response(operation, part.await?)
-    })
+) -> HandlerResult {
+    let request = PartRequest::new(operation, members)?;
+    let part = change(cx, &request.api, |api| {
+        request.check_parent(&api.definition.value)?;
+        let found = api
+            .definition
+            .value
+            .part(request.family.kind, &request.key());
+        let mut part = found.ok_or_else(|| request.missing())?.clone();
+        part.extend(request.members.clone());
+        put(api, &request, part)
+    });
+    build_response(operation, part.await?)
 }
 
 /// Applies defaults to a part, validates it, and adds it to the definition.
@@ -135,31 +131,27 @@ fn put(
     Ok(part)
 }
 
-pub(crate) fn get<'a>(
-    cx: &'a Context,
+pub(crate) async fn get(
+    cx: &Context,
     operation: &'static str,
     members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let request = PartRequest::new(operation, members)?;
-        let definition = request.definition(cx).await?;
-        let part = definition.part(request.family.kind, &request.key());
-        build_response(operation, part.ok_or_else(|| request.missing())?.clone())
-    })
+) -> HandlerResult {
+    let request = PartRequest::new(operation, members)?;
+    let definition = request.definition(cx).await?;
+    let part = definition.part(request.family.kind, &request.key());
+    build_response(operation, part.ok_or_else(|| request.missing())?.clone())
 }
 
-pub(crate) fn get_all<'a>(
-    cx: &'a Context,
+pub(crate) async fn get_all(
+    cx: &Context,
     operation: &'static str,
     members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let request = PartRequest::new(operation, members)?;
-        let definition = request.definition(cx).await?;
-        let matching = definition.all(request.family.kind);
-        let matching = matching.filter(|(key, _)| key.starts_with(&request.parent));
-        paged(&request, matching)
-    })
+) -> HandlerResult {
+    let request = PartRequest::new(operation, members)?;
+    let definition = request.definition(cx).await?;
+    let matching = definition.all(request.family.kind);
+    let matching = matching.filter(|(key, _)| key.starts_with(&request.parent));
+    paged(&request, matching)
 }
 
 fn paged<'d>(
@@ -196,57 +188,53 @@ pub(crate) fn limits(members: &MemberMap) -> Result<(usize, Option<String>), Err
     Ok((limit, after))
 }
 
-pub(crate) fn delete<'a>(
-    cx: &'a Context,
+pub(crate) async fn delete(
+    cx: &Context,
     operation: &'static str,
     members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let request = PartRequest::new(operation, members)?;
-        let deleted = change(cx, &request.api, |api| {
-            let definition = &mut api.definition.value;
-            request.check_parent(definition)?;
-            rules::check_unused(request.family.kind, &request.id, definition)?;
-            let removed = definition.parts(request.family.kind).remove(&request.key());
-            removed.ok_or_else(|| request.missing())?;
-            let below = format!("{}/", request.id);
-            let children = families::FAMILIES.iter().filter(|family| {
-                let parent = family.parent.map(|(kind, _)| kind);
-                parent == Some(request.family.kind)
-            });
-            for family in children {
-                let parts = definition.parts(family.kind);
-                parts.retain(|key, _| !key.starts_with(&below));
-            }
-            Ok(())
+) -> HandlerResult {
+    let request = PartRequest::new(operation, members)?;
+    let deleted = change(cx, &request.api, |api| {
+        let definition = &mut api.definition.value;
+        request.check_parent(definition)?;
+        rules::check_unused(request.family.kind, &request.id, definition)?;
+        let removed = definition.parts(request.family.kind).remove(&request.key());
+        removed.ok_or_else(|| request.missing())?;
+        let below = format!("{}/", request.id);
+        let children = families::FAMILIES.iter().filter(|family| {
+            let parent = family.parent.map(|(kind, _)| kind);
+            parent == Some(request.family.kind)
         });
-        deleted.await?;
-        Ok(SerializedOutput::default())
-    })
+        for family in children {
+            let parts = definition.parts(family.kind);
+            parts.retain(|key, _| !key.starts_with(&below));
+        }
+        Ok(())
+    });
+    deleted.await?;
+    Ok(SerializedOutput::default())
 }
 
 /// Deletes one parameter that a route requires.
-pub(crate) fn delete_parameter<'a>(
-    cx: &'a Context,
-    _: &'static str,
+pub(crate) async fn delete_parameter(
+    cx: &Context,
+    _: &str,
     members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let member = |name: &str| text(&members.named, name).unwrap_or_default().to_owned();
-        let (id, key) = (member("RouteId"), member("RequestParameterKey"));
-        let api = member("ApiId");
-        let deleted = change(cx, &api, |api| {
-            let routes = api.definition.value.parts(PartKind::Route);
-            let route = routes.get_mut(&id).ok_or_else(|| not_found("Route", &id))?;
-            let parameters = route
-                .get_mut("RequestParameters")
-                .and_then(Value::as_object_mut);
-            let removed = parameters.and_then(|parameters| parameters.remove(&key));
-            removed
-                .map(drop)
-                .ok_or_else(|| not_found("request parameter", &key))
-        });
-        deleted.await?;
-        Ok(SerializedOutput::default())
-    })
+) -> HandlerResult {
+    let member = |name: &str| text(&members.named, name).unwrap_or_default().to_owned();
+    let (id, key) = (member("RouteId"), member("RequestParameterKey"));
+    let api = member("ApiId");
+    let deleted = change(cx, &api, |api| {
+        let routes = api.definition.value.parts(PartKind::Route);
+        let route = routes.get_mut(&id).ok_or_else(|| not_found("Route", &id))?;
+        let parameters = route
+            .get_mut("RequestParameters")
+            .and_then(Value::as_object_mut);
+        let removed = parameters.and_then(|parameters| parameters.remove(&key));
+        removed
+            .map(drop)
+            .ok_or_else(|| not_found("request parameter", &key))
+    });
+    deleted.await?;
+    Ok(SerializedOutput::default())
 }

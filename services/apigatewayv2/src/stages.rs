@@ -3,7 +3,7 @@
 use hearth_apigateway_shared::access_log;
 use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
 use hearth_kit::{
-    Context, Error, HandlerFuture, NewDocument, StoredDocument, too_many_writers, transact,
+    Context, Error, HandlerResult, NewDocument, StoredDocument, too_many_writers, transact,
 };
 use serde_json::{Value, json};
 
@@ -121,17 +121,11 @@ pub(crate) async fn create_stage(
     Ok(new.0)
 }
 
-pub(crate) fn create<'a>(
-    cx: &'a Context,
-    operation: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let mut stage = members.named;
-        let api = member(&stage, "ApiId");
-        stage.remove("ApiId");
-        build_response(operation, create_stage(cx, &api, stage).await?)
-    })
+pub(crate) async fn create(cx: &Context, operation: &str, members: InputMembers) -> HandlerResult {
+    let mut stage = members.named;
+    let api = member(&stage, "ApiId");
+    stage.remove("ApiId");
+    build_response(operation, create_stage(cx, &api, stage).await?)
 }
 
 async fn found(cx: &Context, members: &MemberMap) -> Result<StoredDocument<Stage>, Error> {
@@ -140,56 +134,40 @@ async fn found(cx: &Context, members: &MemberMap) -> Result<StoredDocument<Stage
     found.ok_or_else(|| not_found("Stage", &name))
 }
 
-pub(crate) fn get<'a>(
-    cx: &'a Context,
-    operation: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move { build_response(operation, shown(&found(cx, &members.named).await?)) })
+pub(crate) async fn get(cx: &Context, operation: &str, members: InputMembers) -> HandlerResult {
+    build_response(operation, shown(&found(cx, &members.named).await?))
 }
 
-pub(crate) fn get_all<'a>(
-    cx: &'a Context,
-    operation: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let api = member(&members.named, "ApiId");
-        let exists = cx.get::<Api>(&api).await?;
-        exists.ok_or_else(|| not_found("API", &api))?;
-        let (limit, after) = limits(&members.named)?;
-        let take = |found| Some(shown(&found));
-        let (items, next) = cx.list(&format!("{api}/"), after, limit, take).await?;
-        list(operation, items, next)
-    })
+pub(crate) async fn get_all(cx: &Context, operation: &str, members: InputMembers) -> HandlerResult {
+    let api = member(&members.named, "ApiId");
+    let exists = cx.get::<Api>(&api).await?;
+    exists.ok_or_else(|| not_found("API", &api))?;
+    let (limit, after) = limits(&members.named)?;
+    let take = |found| Some(shown(&found));
+    let (items, next) = cx.list(&format!("{api}/"), after, limit, take).await?;
+    list(operation, items, next)
 }
 
 /// Changes a stage. The request replaces whole members.
-pub(crate) fn update<'a>(
-    cx: &'a Context,
-    operation: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let mut requested = members.named;
-        let (api, name) = (member(&requested, "ApiId"), member(&requested, "StageName"));
-        requested.remove("ApiId");
-        if let Some(id) = text(&requested, "DeploymentId") {
-            existing(cx, &api, id).await?;
+pub(crate) async fn update(cx: &Context, operation: &str, members: InputMembers) -> HandlerResult {
+    let mut requested = members.named;
+    let (api, name) = (member(&requested, "ApiId"), member(&requested, "StageName"));
+    requested.remove("ApiId");
+    if let Some(id) = text(&requested, "DeploymentId") {
+        existing(cx, &api, id).await?;
+    }
+    let stage = change_stage(cx, &api, &name, |stage| {
+        let is_automatic = requested
+            .get("AutoDeploy")
+            .or_else(|| stage.get("AutoDeploy"));
+        if is_automatic == Some(&Value::Bool(true)) && requested.contains_key("DeploymentId") {
+            let text = "Deployment ID cannot be specified when AutoDeploy is enabled";
+            return Err(bad_request(text));
         }
-        let stage = change_stage(cx, &api, &name, |stage| {
-            let is_automatic = requested
-                .get("AutoDeploy")
-                .or_else(|| stage.get("AutoDeploy"));
-            if is_automatic == Some(&Value::Bool(true)) && requested.contains_key("DeploymentId") {
-                let text = "Deployment ID cannot be specified when AutoDeploy is enabled";
-                return Err(bad_request(text));
-            }
-            stage.extend(requested.clone());
-            Ok(())
-        });
-        build_response(operation, stage.await?)
-    })
+        stage.extend(requested.clone());
+        Ok(())
+    });
+    build_response(operation, stage.await?)
 }
 
 /// Changes the members of a stage, and deploys the API if the stage has auto-deploy.
@@ -225,79 +203,67 @@ async fn change_stage(
     Ok(stage.map(shown).unwrap_or_default())
 }
 
-pub(crate) fn delete<'a>(
-    cx: &'a Context,
-    _: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let found = found(cx, &members.named).await?;
-        let Some(mut plan) = cx.attempts().next() else {
-            return Err(too_many_writers());
-        };
-        plan.remove::<Stage>(&found.name);
-        cx.commit(plan).await?;
-        Ok(SerializedOutput::default())
-    })
+pub(crate) async fn delete(cx: &Context, _: &str, members: InputMembers) -> HandlerResult {
+    let found = found(cx, &members.named).await?;
+    let Some(mut plan) = cx.attempts().next() else {
+        return Err(too_many_writers());
+    };
+    plan.remove::<Stage>(&found.name);
+    cx.commit(plan).await?;
+    Ok(SerializedOutput::default())
 }
 
-pub(crate) fn delete_access_log_settings<'a>(
-    cx: &'a Context,
-    _: &'static str,
+pub(crate) async fn delete_access_log_settings(
+    cx: &Context,
+    _: &str,
     members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let (api, name) = (
-            member(&members.named, "ApiId"),
-            member(&members.named, "StageName"),
-        );
-        let remove = |stage: &mut MemberMap| {
-            stage.remove("AccessLogSettings");
-            Ok(())
-        };
-        change_stage(cx, &api, &name, remove).await?;
-        Ok(SerializedOutput::default())
-    })
+) -> HandlerResult {
+    let (api, name) = (
+        member(&members.named, "ApiId"),
+        member(&members.named, "StageName"),
+    );
+    let remove = |stage: &mut MemberMap| {
+        stage.remove("AccessLogSettings");
+        Ok(())
+    };
+    change_stage(cx, &api, &name, remove).await?;
+    Ok(SerializedOutput::default())
 }
 
-pub(crate) fn delete_route_settings<'a>(
-    cx: &'a Context,
-    _: &'static str,
+pub(crate) async fn delete_route_settings(
+    cx: &Context,
+    _: &str,
     members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let (api, name) = (
-            member(&members.named, "ApiId"),
-            member(&members.named, "StageName"),
-        );
-        let key = member(&members.named, "RouteKey");
-        let remove = |stage: &mut MemberMap| {
-            let settings = stage
-                .get_mut("RouteSettings")
-                .and_then(Value::as_object_mut);
-            let removed = settings.and_then(|settings| settings.remove(&key));
-            removed
-                .map(drop)
-                .ok_or_else(|| not_found("RouteSettings", &key))
-        };
-        change_stage(cx, &api, &name, remove).await?;
-        Ok(SerializedOutput::default())
-    })
+) -> HandlerResult {
+    let (api, name) = (
+        member(&members.named, "ApiId"),
+        member(&members.named, "StageName"),
+    );
+    let key = member(&members.named, "RouteKey");
+    let remove = |stage: &mut MemberMap| {
+        let settings = stage
+            .get_mut("RouteSettings")
+            .and_then(Value::as_object_mut);
+        let removed = settings.and_then(|settings| settings.remove(&key));
+        removed
+            .map(drop)
+            .ok_or_else(|| not_found("RouteSettings", &key))
+    };
+    change_stage(cx, &api, &name, remove).await?;
+    Ok(SerializedOutput::default())
 }
 
 /// Flushes the gateways' cached authorizer responses. It does so by rewriting the stage, because
 /// any change to a stage resets its cache.
-pub(crate) fn reset_authorizers<'a>(
-    cx: &'a Context,
-    _: &'static str,
+pub(crate) async fn reset_authorizers(
+    cx: &Context,
+    _: &str,
     members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let (api, name) = (
-            member(&members.named, "ApiId"),
-            member(&members.named, "StageName"),
-        );
-        change_stage(cx, &api, &name, |_| Ok(())).await?;
-        Ok(SerializedOutput::default())
-    })
+) -> HandlerResult {
+    let (api, name) = (
+        member(&members.named, "ApiId"),
+        member(&members.named, "StageName"),
+    );
+    change_stage(cx, &api, &name, |_| Ok(())).await?;
+    Ok(SerializedOutput::default())
 }

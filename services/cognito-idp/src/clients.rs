@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use hearth_kit::{
-    Context, Error, HandlerFuture, InputMembers, NewDocument, StoredDocument, timestamp,
+    Context, Error, HandlerResult, InputMembers, NewDocument, StoredDocument, timestamp,
     too_many_writers, transact,
 };
 use serde_json::{Value, json};
@@ -73,83 +73,65 @@ fn client_response(app: &AppClient) -> Value {
     json!({ "UserPoolClient": shown })
 }
 
-pub(crate) fn create<'a>(
-    cx: &'a Context,
-    _: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let home = PoolContext::from_account(cx, text(&members.named, "UserPoolId")).await?;
-        let provided = members.named.get("ClientSecret").and_then(Value::as_str);
-        let is_generated = members.named.get("GenerateSecret") == Some(&Value::Bool(true));
-        let secret = match provided {
-            Some(secret) => Some(secret.to_owned()),
-            None => is_generated.then(|| random(cx, SMALL, SECRET_LEN)),
-        };
-        let now_ms = home.now_ms();
-        let app = AppClient(StoredDocument {
-            name: home.name(&random(cx, SMALL, ID_LEN)),
-            revision: 0,
-            value: Client {
-                created_ms: now_ms,
-                modified_ms: now_ms,
-                settings: settings(members.named)?,
-            },
-            tags: BTreeMap::new(),
-            secret,
-        });
-        let mut plan = cx.plan();
-        plan.unchanged(&home.pool);
-        let full = Error::new(codes::LIMIT_EXCEEDED, "The user pool has too many clients.");
-        plan.require_fewer_than::<Client>(&home.name(""), CLIENTS_MAX, full);
-        plan.create(NewDocument {
-            name: &app.0.name,
-            value: &app.0.value,
-            tags: &app.0.tags,
-            secret: app.0.secret.as_deref(),
-        })?;
-        if cx.commit(plan).await? {
-            Ok(json_output(&client_response(&app)))
-        } else {
-            Err(too_many_writers())
-        }
-    })
-}
-
-pub(crate) fn describe<'a>(
-    cx: &'a Context,
-    _: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let home = PoolContext::from_account(cx, text(&members.named, "UserPoolId")).await?;
-        let app = home.client(text(&members.named, "ClientId")).await?;
+pub(crate) async fn create(cx: &Context, _: &str, members: InputMembers) -> HandlerResult {
+    let home = PoolContext::from_account(cx, text(&members.named, "UserPoolId")).await?;
+    let provided = members.named.get("ClientSecret").and_then(Value::as_str);
+    let is_generated = members.named.get("GenerateSecret") == Some(&Value::Bool(true));
+    let secret = match provided {
+        Some(secret) => Some(secret.to_owned()),
+        None => is_generated.then(|| random(cx, SMALL, SECRET_LEN)),
+    };
+    let now_ms = home.now_ms();
+    let app = AppClient(StoredDocument {
+        name: home.name(&random(cx, SMALL, ID_LEN)),
+        revision: 0,
+        value: Client {
+            created_ms: now_ms,
+            modified_ms: now_ms,
+            settings: settings(members.named)?,
+        },
+        tags: BTreeMap::new(),
+        secret,
+    });
+    let mut plan = cx.plan();
+    plan.unchanged(&home.pool);
+    let full = Error::new(codes::LIMIT_EXCEEDED, "The user pool has too many clients.");
+    plan.require_fewer_than::<Client>(&home.name(""), CLIENTS_MAX, full);
+    plan.create(NewDocument {
+        name: &app.0.name,
+        value: &app.0.value,
+        tags: &app.0.tags,
+        secret: app.0.secret.as_deref(),
+    })?;
+    if cx.commit(plan).await? {
         Ok(json_output(&client_response(&app)))
-    })
+    } else {
+        Err(too_many_writers())
+    }
 }
 
-pub(crate) fn update<'a>(
-    cx: &'a Context,
-    _: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let home = PoolContext::from_account(cx, text(&members.named, "UserPoolId")).await?;
-        let id = text(&members.named, "ClientId").to_owned();
-        let now_ms = home.now_ms();
-        let change = |found: &mut StoredDocument<Client>| {
-            let name = found.value.settings.remove("ClientName");
-            found.value.settings = settings(members.named.clone())?;
-            let name = name.unwrap_or_default();
-            found.value.settings.entry("ClientName").or_insert(name);
-            found.value.modified_ms = now_ms;
-            Ok(AppClient(found.clone()))
-        };
-        let changed = cx.update(&home.name(&id), change).await?;
-        Ok(json_output(&client_response(
-            &changed.ok_or_else(|| no_client(&id))?,
-        )))
-    })
+pub(crate) async fn describe(cx: &Context, _: &str, members: InputMembers) -> HandlerResult {
+    let home = PoolContext::from_account(cx, text(&members.named, "UserPoolId")).await?;
+    let app = home.client(text(&members.named, "ClientId")).await?;
+    Ok(json_output(&client_response(&app)))
+}
+
+pub(crate) async fn update(cx: &Context, _: &str, members: InputMembers) -> HandlerResult {
+    let home = PoolContext::from_account(cx, text(&members.named, "UserPoolId")).await?;
+    let id = text(&members.named, "ClientId").to_owned();
+    let now_ms = home.now_ms();
+    let change = |found: &mut StoredDocument<Client>| {
+        let name = found.value.settings.remove("ClientName");
+        found.value.settings = settings(members.named.clone())?;
+        let name = name.unwrap_or_default();
+        found.value.settings.entry("ClientName").or_insert(name);
+        found.value.modified_ms = now_ms;
+        Ok(AppClient(found.clone()))
+    };
+    let changed = cx.update(&home.name(&id), change).await?;
+    Ok(json_output(&client_response(
+        &changed.ok_or_else(|| no_client(&id))?,
+    )))
 }
 
 pub(crate) async fn delete_user_pool_client(

@@ -80,9 +80,9 @@ pub fn service() -> Service {
 fn pools(service: Service) -> Service {
     service
         .on(pools::add_custom_attributes)
-        .on_each(&["CreateUserPool"], pools::create)
+        .on_untyped(&["CreateUserPool"], pools::create)
         .on(pools::delete_user_pool)
-        .on_each(&["DescribeUserPool"], pools::describe)
+        .on_untyped(&["DescribeUserPool"], pools::describe)
         .on(pools::get_user_pool_mfa_config)
         .on_tags(
             &["TagResource", "UntagResource", "ListTagsForResource"],
@@ -91,12 +91,12 @@ fn pools(service: Service) -> Service {
         )
         .on(pools::list_user_pools)
         .on(pools::set_user_pool_mfa_config)
-        .on_each(&["UpdateUserPool"], pools::update)
-        .on_each(&["CreateUserPoolClient"], clients::create)
+        .on_untyped(&["UpdateUserPool"], pools::update)
+        .on_untyped(&["CreateUserPoolClient"], clients::create)
         .on(clients::delete_user_pool_client)
-        .on_each(&["DescribeUserPoolClient"], clients::describe)
+        .on_untyped(&["DescribeUserPoolClient"], clients::describe)
         .on(clients::list_user_pool_clients)
-        .on_each(&["UpdateUserPoolClient"], clients::update)
+        .on_untyped(&["UpdateUserPoolClient"], clients::update)
         .on(groups::admin_add_user_to_group)
         .on(groups::admin_list_groups_for_user)
         .on(groups::admin_remove_user_from_group)
@@ -146,8 +146,8 @@ fn users(service: Service) -> Service {
         .on(apps::associate_software_token)
         .on(apps::set_user_mfa_preference)
         .on(apps::verify_software_token)
-        .on_each(&["AdminInitiateAuth", "InitiateAuth"], signin::initiate)
-        .on_each(
+        .on_untyped(&["AdminInitiateAuth", "InitiateAuth"], signin::initiate)
+        .on_untyped(
             &["AdminRespondToAuthChallenge", "RespondToAuthChallenge"],
             respond::respond,
         )

@@ -8,7 +8,7 @@ use aws_lc_rs::signature::KeyPair as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_kit::{
-    Context, DocumentType, Error, HandlerFuture, InputMembers, NewDocument, SerializedOutput,
+    Context, DocumentType, Error, HandlerResult, InputMembers, NewDocument, SerializedOutput,
     StoredDocument, TagError, TagRequest, TagRules, Tags, timestamp, too_many_writers,
 };
 use hearth_node::blocking;
@@ -176,91 +176,72 @@ async fn keys(cx: &Context) -> Result<(PoolKeys, Vec<u8>), Error> {
     Ok((keys, public))
 }
 
-pub(crate) fn create<'a>(
-    cx: &'a Context,
-    _: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let tags = TAGS.create(read_setting::<Option<Tags>>(&members.named, "UserPoolTags"))?;
-        let (keys, public) = keys(cx).await?;
-        let mut key_id = [0; 32];
-        cx.platform.fill_random(&mut key_id);
-        let now_ms = cx.platform.unix_ms();
-        let found = StoredDocument {
-            name: format!("{}_{}", cx.region, random(cx, LETTERS, 9)),
-            revision: 0,
-            value: Pool {
-                created_ms: now_ms,
-                modified_ms: now_ms,
-                settings: settings(members.named, None)?,
-                key_id: STANDARD.encode(key_id),
-                public: public.into(),
-                domains: BTreeSet::new(),
-            },
-            tags,
-            secret: None,
-        };
-        let secret = serde_json::to_string(&keys);
-        let secret =
-            secret.map_err(|_| internal_error("The keys of the pool cannot be written."))?;
-        let mut plan = cx.plan();
-        let full = Error::new(
-            codes::LIMIT_EXCEEDED,
-            "The account has too many user pools.",
-        );
-        plan.require_fewer_than::<Pool>("", POOLS_MAX, full);
-        plan.create(NewDocument {
-            name: &found.name,
-            value: &found.value,
-            tags: &found.tags,
-            secret: Some(&secret),
-        })?;
-        if cx.commit(plan).await? {
-            Ok(json_output(
-                &json!({ "UserPool": describe_pool(cx, &found) }),
-            ))
-        } else {
-            Err(too_many_writers())
-        }
-    })
-}
-
-pub(crate) fn describe<'a>(
-    cx: &'a Context,
-    _: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let home = PoolContext::from_account(cx, text(&members.named, "UserPoolId")).await?;
+pub(crate) async fn create(cx: &Context, _: &str, members: InputMembers) -> HandlerResult {
+    let tags = TAGS.create(read_setting::<Option<Tags>>(&members.named, "UserPoolTags"))?;
+    let (keys, public) = keys(cx).await?;
+    let mut key_id = [0; 32];
+    cx.platform.fill_random(&mut key_id);
+    let now_ms = cx.platform.unix_ms();
+    let found = StoredDocument {
+        name: format!("{}_{}", cx.region, random(cx, LETTERS, 9)),
+        revision: 0,
+        value: Pool {
+            created_ms: now_ms,
+            modified_ms: now_ms,
+            settings: settings(members.named, None)?,
+            key_id: STANDARD.encode(key_id),
+            public: public.into(),
+            domains: BTreeSet::new(),
+        },
+        tags,
+        secret: None,
+    };
+    let secret = serde_json::to_string(&keys);
+    let secret = secret.map_err(|_| internal_error("The keys of the pool cannot be written."))?;
+    let mut plan = cx.plan();
+    let full = Error::new(
+        codes::LIMIT_EXCEEDED,
+        "The account has too many user pools.",
+    );
+    plan.require_fewer_than::<Pool>("", POOLS_MAX, full);
+    plan.create(NewDocument {
+        name: &found.name,
+        value: &found.value,
+        tags: &found.tags,
+        secret: Some(&secret),
+    })?;
+    if cx.commit(plan).await? {
         Ok(json_output(
-            &json!({ "UserPool": describe_pool(cx, &home.pool) }),
+            &json!({ "UserPool": describe_pool(cx, &found) }),
         ))
-    })
+    } else {
+        Err(too_many_writers())
+    }
 }
 
-pub(crate) fn update<'a>(
-    cx: &'a Context,
-    _: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let id = text(&members.named, "UserPoolId").to_owned();
-        let now_ms = cx.platform.unix_ms();
-        let change = |found: &mut StoredDocument<Pool>| {
-            let before = std::mem::take(&mut found.value.settings);
-            found.value.settings = settings(members.named.clone(), Some(&before))?;
-            found.value.modified_ms = now_ms;
-            if members.named.contains_key("UserPoolTags") {
-                found.tags =
-                    TAGS.create(read_setting::<Option<Tags>>(&members.named, "UserPoolTags"))?;
-            }
-            Ok(())
-        };
-        let changed = cx.update(&id, change).await?;
-        changed.ok_or_else(|| no_pool(&id))?;
-        Ok(json_output(&json!({})))
-    })
+pub(crate) async fn describe(cx: &Context, _: &str, members: InputMembers) -> HandlerResult {
+    let home = PoolContext::from_account(cx, text(&members.named, "UserPoolId")).await?;
+    Ok(json_output(
+        &json!({ "UserPool": describe_pool(cx, &home.pool) }),
+    ))
+}
+
+pub(crate) async fn update(cx: &Context, _: &str, members: InputMembers) -> HandlerResult {
+    let id = text(&members.named, "UserPoolId").to_owned();
+    let now_ms = cx.platform.unix_ms();
+    let change = |found: &mut StoredDocument<Pool>| {
+        let before = std::mem::take(&mut found.value.settings);
+        found.value.settings = settings(members.named.clone(), Some(&before))?;
+        found.value.modified_ms = now_ms;
+        if members.named.contains_key("UserPoolTags") {
+            found.tags =
+                TAGS.create(read_setting::<Option<Tags>>(&members.named, "UserPoolTags"))?;
+        }
+        Ok(())
+    };
+    let changed = cx.update(&id, change).await?;
+    changed.ok_or_else(|| no_pool(&id))?;
+    Ok(json_output(&json!({})))
 }
 
 pub(crate) async fn list_user_pools(

@@ -1,6 +1,6 @@
 //! The responses to the challenges of a sign-in: `RespondToAuthChallenge`.
 
-use hearth_kit::{Context, Error, HandlerFuture, InputMembers, SerializedOutput, StoredDocument};
+use hearth_kit::{Context, Error, HandlerResult, InputMembers, SerializedOutput, StoredDocument};
 
 use crate::documents::{User, UserSecrets, UserState};
 use crate::model::{InitiateAuthResponse, RespondToAuthChallengeRequest, codes};
@@ -101,32 +101,26 @@ impl SignInAttempt {
 }
 
 /// `RespondToAuthChallenge` and `AdminRespondToAuthChallenge`.
-pub(crate) fn respond<'a>(
-    cx: &'a Context,
-    operation: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        // Only the admin operation has `UserPoolId`. The other members used here exist in the
-        // inputs of both operations.
-        let pool = members
-            .named
-            .get("UserPoolId")
-            .and_then(serde_json::Value::as_str)
-            .map(str::to_owned);
-        let input: RespondToAuthChallengeRequest = members.into_input()?;
-        let is_admin = operation.starts_with("Admin");
-        let pool = pool.as_deref().filter(|_| is_admin);
-        let attempt =
-            SignInAttempt::for_client(cx, pool, input.client_id.as_str(), input.client_metadata)
-                .await?;
-        let challenge = input.challenge_name;
-        let params = input.challenge_responses.unwrap_or_default();
-        let session = input.session.unwrap_or_default();
-        let hash = params.get("SECRET_HASH").map(String::as_str);
-        attempt
-            .app
-            .check_hash(hash, &[required_param(&params, "USERNAME")?])?;
-        SerializedOutput::from_output(&attempt.respond(&challenge, &session, &params).await?)
-    })
+pub(crate) async fn respond(cx: &Context, operation: &str, members: InputMembers) -> HandlerResult {
+    // Only the admin operation has `UserPoolId`. The other members used here exist in the
+    // inputs of both operations.
+    let pool = members
+        .named
+        .get("UserPoolId")
+        .and_then(serde_json::Value::as_str)
+        .map(str::to_owned);
+    let input: RespondToAuthChallengeRequest = members.into_input()?;
+    let is_admin = operation.starts_with("Admin");
+    let pool = pool.as_deref().filter(|_| is_admin);
+    let attempt =
+        SignInAttempt::for_client(cx, pool, input.client_id.as_str(), input.client_metadata)
+            .await?;
+    let challenge = input.challenge_name;
+    let params = input.challenge_responses.unwrap_or_default();
+    let session = input.session.unwrap_or_default();
+    let hash = params.get("SECRET_HASH").map(String::as_str);
+    attempt
+        .app
+        .check_hash(hash, &[required_param(&params, "USERNAME")?])?;
+    SerializedOutput::from_output(&attempt.respond(&challenge, &session, &params).await?)
 }

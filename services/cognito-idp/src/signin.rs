@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use hearth_kit::{Context, Error, HandlerFuture, InputMembers, SerializedOutput, StoredDocument};
+use hearth_kit::{Context, Error, HandlerResult, InputMembers, SerializedOutput, StoredDocument};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -421,32 +421,30 @@ impl SignInAttempt {
 }
 
 /// `InitiateAuth` and `AdminInitiateAuth`.
-pub(crate) fn initiate<'a>(
-    cx: &'a Context,
-    operation: &'static str,
+pub(crate) async fn initiate(
+    cx: &Context,
+    operation: &str,
     members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        // Only the admin operation has `UserPoolId`. The other members used here exist in the
-        // inputs of both operations.
-        let pool = members
-            .named
-            .get("UserPoolId")
-            .and_then(serde_json::Value::as_str)
-            .map(str::to_owned);
-        let input: InitiateAuthRequest = members.into_input()?;
-        let is_admin = operation.starts_with("Admin");
-        let flow = input.auth_flow;
-        if !is_admin && flow.starts_with("ADMIN_") {
-            return Err(invalid("Initiate Auth method not supported."));
-        }
-        let pool = pool.as_deref().filter(|_| is_admin);
-        let attempt =
-            SignInAttempt::for_client(cx, pool, input.client_id.as_str(), input.client_metadata)
-                .await?;
-        let params = input.auth_parameters.unwrap_or_default();
-        SerializedOutput::from_output(&attempt.begin(&flow, &params).await?)
-    })
+) -> HandlerResult {
+    // Only the admin operation has `UserPoolId`. The other members used here exist in the
+    // inputs of both operations.
+    let pool = members
+        .named
+        .get("UserPoolId")
+        .and_then(serde_json::Value::as_str)
+        .map(str::to_owned);
+    let input: InitiateAuthRequest = members.into_input()?;
+    let is_admin = operation.starts_with("Admin");
+    let flow = input.auth_flow;
+    if !is_admin && flow.starts_with("ADMIN_") {
+        return Err(invalid("Initiate Auth method not supported."));
+    }
+    let pool = pool.as_deref().filter(|_| is_admin);
+    let attempt =
+        SignInAttempt::for_client(cx, pool, input.client_id.as_str(), input.client_metadata)
+            .await?;
+    let params = input.auth_parameters.unwrap_or_default();
+    SerializedOutput::from_output(&attempt.begin(&flow, &params).await?)
 }
 
 /// Returns the session that a client sent back, if it belongs to the challenge.

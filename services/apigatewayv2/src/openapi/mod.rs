@@ -6,7 +6,7 @@ mod import;
 
 use hearth_apigateway_shared::openapi::parse;
 use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
-use hearth_kit::{Context, Error, HandlerFuture, StoredDocument, transact};
+use hearth_kit::{Context, Error, HandlerResult, StoredDocument, transact};
 use serde_json::{Value, json};
 
 use crate::apis;
@@ -86,93 +86,79 @@ fn with_warnings(mut shown: MemberMap, warnings: Vec<String>) -> MemberMap {
     shown
 }
 
-pub(crate) fn import<'a>(
-    cx: &'a Context,
-    operation: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let imported = imported(cx, &members.named)?;
-        let found = apis::store_new_api(cx, imported.api, imported.definition).await?;
-        build_response(
-            operation,
-            with_warnings(apis::response_members(cx, found), imported.warnings),
-        )
-    })
+pub(crate) async fn import(cx: &Context, operation: &str, members: InputMembers) -> HandlerResult {
+    let imported = imported(cx, &members.named)?;
+    let found = apis::store_new_api(cx, imported.api, imported.definition).await?;
+    build_response(
+        operation,
+        with_warnings(apis::response_members(cx, found), imported.warnings),
+    )
 }
 
 /// Replaces the whole definition of an API.
-pub(crate) fn reimport<'a>(
-    cx: &'a Context,
-    operation: &'static str,
+pub(crate) async fn reimport(
+    cx: &Context,
+    operation: &str,
     members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let imported = imported(cx, &members.named)?;
-        let id = text(&members.named, "ApiId").unwrap_or_default();
-        let changing = transact!(cx, |plan| {
-            let mut changing = ApiUpdate::read(cx, id).await?;
-            if changing.is_websocket() {
-                return Err(bad_request("Import is supported only for HTTP APIs"));
-            }
-            let api_members = &mut changing.api.value.0;
-            // Members that the document does not name are unset, as with a new API.
-            for member in ["CorsConfiguration", "Description", "Version"] {
-                api_members.remove(member);
-            }
-            api_members.extend(imported.api.clone());
-            let tags = api_members.remove("Tags");
-            crate::apis::TAGS.add(
-                &mut changing.api.tags,
-                crate::documents::pairs(tags.as_ref()),
-            )?;
-            changing.definition.value = imported.definition.clone();
-            changing.write(cx, &mut plan)?;
-            plan.replace(&changing.api)?;
-            changing
-        })?;
-        let shown = apis::response_members(cx, changing.api);
-        build_response(operation, with_warnings(shown, imported.warnings))
-    })
+) -> HandlerResult {
+    let imported = imported(cx, &members.named)?;
+    let id = text(&members.named, "ApiId").unwrap_or_default();
+    let changing = transact!(cx, |plan| {
+        let mut changing = ApiUpdate::read(cx, id).await?;
+        if changing.is_websocket() {
+            return Err(bad_request("Import is supported only for HTTP APIs"));
+        }
+        let api_members = &mut changing.api.value.0;
+        // Members that the document does not name are unset, as with a new API.
+        for member in ["CorsConfiguration", "Description", "Version"] {
+            api_members.remove(member);
+        }
+        api_members.extend(imported.api.clone());
+        let tags = api_members.remove("Tags");
+        crate::apis::TAGS.add(
+            &mut changing.api.tags,
+            crate::documents::pairs(tags.as_ref()),
+        )?;
+        changing.definition.value = imported.definition.clone();
+        changing.write(cx, &mut plan)?;
+        plan.replace(&changing.api)?;
+        changing
+    })?;
+    let shown = apis::response_members(cx, changing.api);
+    build_response(operation, with_warnings(shown, imported.warnings))
 }
 
 /// Exports the API as a document, either its current state or as deployed to a stage.
-pub(crate) fn export<'a>(
-    cx: &'a Context,
-    _: &'static str,
-    members: InputMembers,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let members = members.named;
-        let id = text(&members, "ApiId").unwrap_or_default();
-        if text(&members, "Specification") != Some("OAS30") {
-            return Err(bad_request(
-                "Invalid specification specified. It must be OAS30",
-            ));
+pub(crate) async fn export(cx: &Context, _: &str, members: InputMembers) -> HandlerResult {
+    let members = members.named;
+    let id = text(&members, "ApiId").unwrap_or_default();
+    if text(&members, "Specification") != Some("OAS30") {
+        return Err(bad_request(
+            "Invalid specification specified. It must be OAS30",
+        ));
+    }
+    let found = cx
+        .get::<Api>(id)
+        .await?
+        .ok_or_else(|| not_found("API", id))?;
+    let definition = match text(&members, "StageName") {
+        Some(stage) => staged(cx, id, stage).await?,
+        None => {
+            let definition = cx.get::<Definition>(id).await?;
+            definition.ok_or_else(|| not_found("API", id))?.value
         }
-        let found = cx
-            .get::<Api>(id)
-            .await?
-            .ok_or_else(|| not_found("API", id))?;
-        let definition = match text(&members, "StageName") {
-            Some(stage) => staged(cx, id, stage).await?,
-            None => {
-                let definition = cx.get::<Definition>(id).await?;
-                definition.ok_or_else(|| not_found("API", id))?.value
-            }
-        };
-        let is_whole = members.get("IncludeExtensions") != Some(&Value::Bool(false));
-        let document = export::document(&exported(found), &definition, is_whole);
-        let written = match text(&members, "OutputType") {
-            Some("YAML") => serde_saphyr::to_string(&document)
-                .map_err(|_| bad_request("The API has no form in YAML."))?,
-            Some("JSON") => document.to_string(),
-            _ => return Err(bad_request("Invalid output type specified")),
-        };
-        Ok(SerializedOutput {
-            json: json!({}).to_string().into(),
-            payload: Some(written.into()),
-        })
+    };
+    let is_whole = members.get("IncludeExtensions") != Some(&Value::Bool(false));
+    let document = export::document(&exported(found), &definition, is_whole);
+    let written = match text(&members, "OutputType") {
+        Some("YAML") => serde_saphyr::to_string(&document)
+            .map_err(|_| bad_request("The API has no form in YAML."))?,
+        Some("JSON") => document.to_string(),
+        _ => return Err(bad_request("Invalid output type specified")),
+    };
+    Ok(SerializedOutput {
+        json: json!({}).to_string().into(),
+        payload: Some(written.into()),
     })
 }
 
