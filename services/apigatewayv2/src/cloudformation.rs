@@ -51,12 +51,7 @@ const TYPES: &[ResourceHandlers] = &[
         attributes: &["ApiEndpoint", "ApiId", "ExecuteApiArn"],
         create: |job| Box::pin(api(job)),
         update: |job| Box::pin(api(job)),
-        delete: |job| {
-            Box::pin(async move {
-                job.remove(SERVICE, "DeleteApi", json!({ "ApiId": job.id() }))
-                    .await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_id(SERVICE, "DeleteApi", "ApiId")),
     },
     ResourceHandlers {
         name: "AWS::ApiGatewayV2::Stage",

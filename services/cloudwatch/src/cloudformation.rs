@@ -40,10 +40,8 @@ const TYPES: &[ResourceHandlers] = &[
         create: |job| Box::pin(dashboard(job)),
         update: |job| Box::pin(dashboard(job)),
         delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "DashboardNames": [job.id()] });
-                job.remove(SERVICE, "DeleteDashboards", input).await
-            })
+            let input = json!({ "DashboardNames": [job.id()] });
+            Box::pin(job.remove(SERVICE, "DeleteDashboards", input))
         },
     },
 ];

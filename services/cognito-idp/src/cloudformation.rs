@@ -33,12 +33,7 @@ const TYPES: &[ResourceHandlers] = &[
         attributes: &["Arn", "ProviderName", "ProviderURL", "UserPoolId"],
         create: |job| Box::pin(create_pool(job)),
         update: |job| Box::pin(update_pool(job)),
-        delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "UserPoolId": job.id() });
-                job.remove(SERVICE, "DeleteUserPool", input).await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_id(SERVICE, "DeleteUserPool", "UserPoolId")),
     },
     ResourceHandlers {
         name: "AWS::Cognito::UserPoolClient",
@@ -84,13 +79,7 @@ const TYPES: &[ResourceHandlers] = &[
         attributes: &[],
         create: |job| Box::pin(attach(job)),
         update: |job| Box::pin(job.unchanged()),
-        delete: |job| {
-            Box::pin(async move {
-                let handle = job.before.map(|before| before.handle.clone());
-                let input = Value::Object(handle.unwrap_or_default());
-                job.remove(SERVICE, "AdminRemoveUserFromGroup", input).await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_handle(SERVICE, "AdminRemoveUserFromGroup")),
     },
 ];
 

@@ -36,10 +36,7 @@ const TYPES: &[ResourceHandlers] = &[
         attributes: &["GroupId", "Id", "VpcId"],
         create: |job| Box::pin(create_group(job)),
         update: |job| Box::pin(update_group(job)),
-        delete: |job| {
-            let input = json!({ "GroupId": job.id() });
-            Box::pin(job.remove(SERVICE, "DeleteSecurityGroup", input))
-        },
+        delete: |job| Box::pin(job.remove_by_id(SERVICE, "DeleteSecurityGroup", "GroupId")),
     },
     rule!("AWS::EC2::SecurityGroupIngress", "Ingress"),
     rule!("AWS::EC2::SecurityGroupEgress", "Egress"),

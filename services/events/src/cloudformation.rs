@@ -29,61 +29,35 @@ const TYPES: &[ResourceHandlers] = &[
         attributes: &["Arn", "Name", "Policy"],
         create: |job| Box::pin(bus(job)),
         update: |job| Box::pin(bus(job)),
-        delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "Name": job.id() });
-                job.remove("events", "DeleteEventBus", input).await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_id("events", "DeleteEventBus", "Name")),
     },
     ResourceHandlers {
         name: "AWS::Events::EventBusPolicy",
         attributes: &[],
         create: |job| Box::pin(permission(job)),
         update: |job| Box::pin(permission(job)),
-        delete: |job| {
-            Box::pin(async move {
-                let identifier = job.before.map(|before| before.handle.clone());
-                let identifier = Value::Object(identifier.unwrap_or_default());
-                job.remove("events", "RemovePermission", identifier).await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_handle("events", "RemovePermission")),
     },
     ResourceHandlers {
         name: "AWS::Events::Archive",
         attributes: &["ArchiveName", "Arn"],
         create: |job| Box::pin(put_named_resource(job, "Archive", "ArchiveName")),
         update: |job| Box::pin(put_named_resource(job, "Archive", "ArchiveName")),
-        delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "ArchiveName": job.id() });
-                job.remove("events", "DeleteArchive", input).await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_id("events", "DeleteArchive", "ArchiveName")),
     },
     ResourceHandlers {
         name: "AWS::Events::Connection",
         attributes: &["Arn", "ArnForPolicy", "SecretArn"],
         create: |job| Box::pin(put_named_resource(job, "Connection", "Name")),
         update: |job| Box::pin(put_named_resource(job, "Connection", "Name")),
-        delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "Name": job.id() });
-                job.remove("events", "DeleteConnection", input).await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_id("events", "DeleteConnection", "Name")),
     },
     ResourceHandlers {
         name: "AWS::Events::ApiDestination",
         attributes: &["Arn", "ArnForPolicy"],
         create: |job| Box::pin(put_named_resource(job, "ApiDestination", "Name")),
         update: |job| Box::pin(put_named_resource(job, "ApiDestination", "Name")),
-        delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "Name": job.id() });
-                job.remove("events", "DeleteApiDestination", input).await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_id("events", "DeleteApiDestination", "Name")),
     },
 ];
 

@@ -26,12 +26,7 @@ const TYPES: &[ResourceHandlers] = &[ResourceHandlers {
     attributes: &["Arn"],
     create: |job| Box::pin(create(job)),
     update: |job| Box::pin(update(job)),
-    delete: |job| {
-        Box::pin(async move {
-            let input = json!({ "DeliveryStreamName": job.id() });
-            job.remove(SERVICE, "DeleteDeliveryStream", input).await
-        })
-    },
+    delete: |job| Box::pin(job.remove_by_id(SERVICE, "DeleteDeliveryStream", "DeliveryStreamName")),
 }];
 
 async fn create(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {

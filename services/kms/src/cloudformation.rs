@@ -37,12 +37,7 @@ const TYPES: &[ResourceHandlers] = &[
                 Ok(job.before.cloned().unwrap_or_default())
             })
         },
-        delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "AliasName": job.id() });
-                job.remove(SERVICE, "DeleteAlias", input).await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_id(SERVICE, "DeleteAlias", "AliasName")),
     },
 ];
 

@@ -26,28 +26,14 @@ const TYPES: &[ResourceHandlers] = &[
         attributes: &["Arn", "LogGroupArn"],
         create: |job| Box::pin(log_group(job)),
         update: |job| Box::pin(log_group(job)),
-        delete: |job| {
-            Box::pin(async move {
-                job.remove(
-                    "logs",
-                    "DeleteLogGroup",
-                    json!({ "logGroupName": job.id() }),
-                )
-                .await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_id("logs", "DeleteLogGroup", "logGroupName")),
     },
     ResourceHandlers {
         name: "AWS::Logs::ResourcePolicy",
         attributes: &[],
         create: |job| Box::pin(log_policy(job)),
         update: |job| Box::pin(log_policy(job)),
-        delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "policyName": job.id() });
-                job.remove("logs", "DeleteResourcePolicy", input).await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_id("logs", "DeleteResourcePolicy", "policyName")),
     },
     ResourceHandlers {
         name: "AWS::Logs::LogStream",
@@ -76,10 +62,7 @@ const TYPES: &[ResourceHandlers] = &[
         create: |job| Box::pin(query(job)),
         update: |job| Box::pin(query(job)),
         delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "queryDefinitionId": job.id() });
-                job.remove(SERVICE, "DeleteQueryDefinition", input).await
-            })
+            Box::pin(job.remove_by_id(SERVICE, "DeleteQueryDefinition", "queryDefinitionId"))
         },
     },
     ResourceHandlers {
@@ -87,12 +70,7 @@ const TYPES: &[ResourceHandlers] = &[
         attributes: &["Arn"],
         create: |job| Box::pin(destination(job)),
         update: |job| Box::pin(destination(job)),
-        delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "destinationName": job.id() });
-                job.remove(SERVICE, "DeleteDestination", input).await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_id(SERVICE, "DeleteDestination", "destinationName")),
     },
 ];
 

@@ -31,12 +31,7 @@ const TYPES: &[ResourceHandlers] = &[ResourceHandlers {
     ],
     create: |job| Box::pin(pipe(job, "CreatePipe")),
     update: |job| Box::pin(pipe(job, "UpdatePipe")),
-    delete: |job| {
-        Box::pin(async move {
-            let input = json!({ "Name": job.id() });
-            job.remove(SERVICE, "DeletePipe", input).await
-        })
-    },
+    delete: |job| Box::pin(job.remove_by_id(SERVICE, "DeletePipe", "Name")),
 }];
 
 /// Creates or updates a pipe. Both operations accept all of its properties.

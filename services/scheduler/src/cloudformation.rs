@@ -24,10 +24,8 @@ const TYPES: &[ResourceHandlers] = &[
         create: |job| Box::pin(schedule(job, "CreateSchedule")),
         update: |job| Box::pin(schedule(job, "UpdateSchedule")),
         delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "Name": job.id(), "GroupName": job.handle("GroupName") });
-                job.remove(SERVICE, "DeleteSchedule", input).await
-            })
+            let input = json!({ "Name": job.id(), "GroupName": job.handle("GroupName") });
+            Box::pin(job.remove(SERVICE, "DeleteSchedule", input))
         },
     },
     ResourceHandlers {
@@ -35,12 +33,7 @@ const TYPES: &[ResourceHandlers] = &[
         attributes: &["Arn", "CreationDate", "LastModificationDate", "State"],
         create: |job| Box::pin(group(job)),
         update: |job| Box::pin(job.unchanged()),
-        delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "Name": job.id() });
-                job.remove(SERVICE, "DeleteScheduleGroup", input).await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_id(SERVICE, "DeleteScheduleGroup", "Name")),
     },
 ];
 

@@ -23,10 +23,8 @@ const TYPES: &[ResourceHandlers] = &[
         create: |job| Box::pin(secret(job)),
         update: |job| Box::pin(update_secret(job)),
         delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "SecretId": job.id(), "ForceDeleteWithoutRecovery": true });
-                job.remove("secretsmanager", "DeleteSecret", input).await
-            })
+            let input = json!({ "SecretId": job.id(), "ForceDeleteWithoutRecovery": true });
+            Box::pin(job.remove("secretsmanager", "DeleteSecret", input))
         },
     },
     ResourceHandlers {
@@ -35,14 +33,7 @@ const TYPES: &[ResourceHandlers] = &[
         create: |job| Box::pin(secret_policy(job)),
         update: |job| Box::pin(secret_policy(job)),
         delete: |job| {
-            Box::pin(async move {
-                job.remove(
-                    "secretsmanager",
-                    "DeleteResourcePolicy",
-                    json!({ "SecretId": job.id() }),
-                )
-                .await
-            })
+            Box::pin(job.remove_by_id("secretsmanager", "DeleteResourcePolicy", "SecretId"))
         },
     },
     ResourceHandlers {
@@ -51,14 +42,7 @@ const TYPES: &[ResourceHandlers] = &[
         create: |job| Box::pin(rotation(job)),
         update: |job| Box::pin(rotation(job)),
         delete: |job| {
-            Box::pin(async move {
-                job.remove(
-                    "secretsmanager",
-                    "CancelRotateSecret",
-                    json!({ "SecretId": job.id() }),
-                )
-                .await
-            })
+            Box::pin(job.remove_by_id("secretsmanager", "CancelRotateSecret", "SecretId"))
         },
     },
 ];

@@ -45,12 +45,7 @@ const TYPES: &[ResourceHandlers] = &[
         attributes: &["TopicArn", "TopicName"],
         create: |job| Box::pin(create_topic(job)),
         update: |job| Box::pin(update_topic(job)),
-        delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "TopicArn": job.id() });
-                job.remove("sns", "DeleteTopic", input).await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_id("sns", "DeleteTopic", "TopicArn")),
     },
     ResourceHandlers {
         name: "AWS::SNS::TopicPolicy",
@@ -83,12 +78,7 @@ const TYPES: &[ResourceHandlers] = &[
                 Ok(job.before.cloned().unwrap_or_default())
             })
         },
-        delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "SubscriptionArn": job.id() });
-                job.remove("sns", "Unsubscribe", input).await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_id("sns", "Unsubscribe", "SubscriptionArn")),
     },
 ];
 

@@ -25,12 +25,7 @@ const TYPES: &[ResourceHandlers] = &[
         attributes: &["Arn", "QueueName", "QueueUrl"],
         create: |job| Box::pin(queue(job)),
         update: |job| Box::pin(update_queue(job)),
-        delete: |job| {
-            Box::pin(async move {
-                job.remove("sqs", "DeleteQueue", json!({ "QueueUrl": job.id() }))
-                    .await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_id("sqs", "DeleteQueue", "QueueUrl")),
     },
     ResourceHandlers {
         name: "AWS::SQS::QueuePolicy",

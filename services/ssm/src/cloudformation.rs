@@ -20,12 +20,7 @@ const TYPES: &[ResourceHandlers] = &[ResourceHandlers {
     attributes: &["Arn", "Type", "Value"],
     create: |job| Box::pin(parameter(job)),
     update: |job| Box::pin(parameter(job)),
-    delete: |job| {
-        Box::pin(async move {
-            job.remove("ssm", "DeleteParameter", json!({ "Name": job.id() }))
-                .await
-        })
-    },
+    delete: |job| Box::pin(job.remove_by_id("ssm", "DeleteParameter", "Name")),
 }];
 
 async fn parameter(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {

@@ -15,12 +15,7 @@ pub(super) const TYPES: &[ResourceHandlers] = &[ResourceHandlers {
     attributes: &["Arn", "StreamArn"],
     create: |job| Box::pin(as_table(job)),
     update: |job| Box::pin(as_table(job)),
-    delete: |job| {
-        Box::pin(async move {
-            let input = json!({ "TableName": job.id() });
-            job.remove("dynamodb", "DeleteTable", input).await
-        })
-    },
+    delete: |job| Box::pin(job.remove_by_id("dynamodb", "DeleteTable", "TableName")),
 }];
 
 /// Converts the properties of a global table to those of an ordinary table in `region`.

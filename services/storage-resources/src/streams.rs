@@ -14,10 +14,7 @@ pub(super) const TYPES: &[ResourceHandlers] = &[
         attributes: &[],
         create: |job| Box::pin(resource_policy(job)),
         update: |job| Box::pin(resource_policy(job)),
-        delete: |job| {
-            let input = json!({ "ResourceARN": job.id() });
-            Box::pin(job.remove(SERVICE, "DeleteResourcePolicy", input))
-        },
+        delete: |job| Box::pin(job.remove_by_id(SERVICE, "DeleteResourcePolicy", "ResourceARN")),
     },
     ResourceHandlers {
         name: "AWS::Kinesis::Stream",
@@ -25,10 +22,8 @@ pub(super) const TYPES: &[ResourceHandlers] = &[
         create: |job| Box::pin(stream(job)),
         update: |job| Box::pin(stream(job)),
         delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "StreamName": job.id(), "EnforceConsumerDeletion": true });
-                job.remove("kinesis", "DeleteStream", input).await
-            })
+            let input = json!({ "StreamName": job.id(), "EnforceConsumerDeletion": true });
+            Box::pin(job.remove("kinesis", "DeleteStream", input))
         },
     },
     ResourceHandlers {
@@ -43,14 +38,7 @@ pub(super) const TYPES: &[ResourceHandlers] = &[
         create: |job| Box::pin(consumer(job)),
         update: |job| Box::pin(job.unchanged()),
         delete: |job| {
-            Box::pin(async move {
-                job.remove(
-                    "kinesis",
-                    "DeregisterStreamConsumer",
-                    json!({ "ConsumerARN": job.id() }),
-                )
-                .await
-            })
+            Box::pin(job.remove_by_id("kinesis", "DeregisterStreamConsumer", "ConsumerARN"))
         },
     },
 ];

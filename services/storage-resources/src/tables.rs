@@ -38,12 +38,7 @@ pub(super) const TYPES: &[ResourceHandlers] = &[ResourceHandlers {
     attributes: &["Arn", "StreamArn"],
     create: |job| Box::pin(table(job)),
     update: |job| Box::pin(update_table(job)),
-    delete: |job| {
-        Box::pin(async move {
-            job.remove("dynamodb", "DeleteTable", json!({ "TableName": job.id() }))
-                .await
-        })
-    },
+    delete: |job| Box::pin(job.remove_by_id("dynamodb", "DeleteTable", "TableName")),
 }];
 
 /// Converts the string values of numeric members to numbers.

@@ -342,6 +342,34 @@ impl ResourceJob<'_> {
             _ => Ok(()),
         }
     }
+
+    /// Calls [`Self::remove`] with an input whose only member is the resource's id.
+    ///
+    /// # Errors
+    /// The operation fails.
+    pub async fn remove_by_id(
+        &self,
+        service: &str,
+        operation: &str,
+        member: &str,
+    ) -> Result<(), CallError> {
+        let input = serde_json::json!({ member: self.id() });
+        self.remove(service, operation, input).await
+    }
+
+    /// Calls [`Self::remove`] with the resource's handle as the input.
+    ///
+    /// # Errors
+    /// The operation fails.
+    pub async fn remove_by_handle(&self, service: &str, operation: &str) -> Result<(), CallError> {
+        let handle = self.before.map(|before| before.handle.clone());
+        self.remove(
+            service,
+            operation,
+            Value::Object(handle.unwrap_or_default()),
+        )
+        .await
+    }
 }
 
 /// Calls an operation with an input in template format ([`ResourceJob::call`]).

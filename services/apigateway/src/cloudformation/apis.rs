@@ -61,12 +61,7 @@ pub(super) const TYPES: &[ResourceHandlers] = &[
         attributes: &["RootResourceId", "RestApiId"],
         create: |job| Box::pin(rest_api(job)),
         update: |job| Box::pin(rest_api(job)),
-        delete: |job| {
-            Box::pin(async move {
-                job.remove(SERVICE, "DeleteRestApi", json!({ "RestApiId": job.id() }))
-                    .await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_id(SERVICE, "DeleteRestApi", "RestApiId")),
     },
     ResourceHandlers {
         name: "AWS::ApiGateway::Method",

@@ -15,14 +15,7 @@ macro_rules! inline_policy {
             attributes: &[],
             create: |job| Box::pin(put(job, $noun)),
             update: |job| Box::pin(put(job, $noun)),
-            delete: |job| {
-                Box::pin(async move {
-                    let handle = job.before.map(|before| before.handle.clone());
-                    let input = Value::Object(handle.unwrap_or_default());
-                    job.remove("iam", concat!("Delete", $noun, "Policy"), input)
-                        .await
-                })
-            },
+            delete: |job| Box::pin(job.remove_by_handle("iam", concat!("Delete", $noun, "Policy"))),
         }
     };
 }

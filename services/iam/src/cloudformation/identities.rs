@@ -71,12 +71,7 @@ pub(super) const TYPES: &[ResourceHandlers] = &[
                 Ok(job.before.cloned().unwrap_or_default())
             })
         },
-        delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "RoleName": job.id() });
-                job.remove(SERVICE, "DeleteServiceLinkedRole", input).await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_id(SERVICE, "DeleteServiceLinkedRole", "RoleName")),
     },
     ResourceHandlers {
         name: "AWS::IAM::AccessKey",
@@ -90,10 +85,8 @@ pub(super) const TYPES: &[ResourceHandlers] = &[
             })
         },
         delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "UserName": job.handle("UserName"), "AccessKeyId": job.id() });
-                job.remove(SERVICE, "DeleteAccessKey", input).await
-            })
+            let input = json!({ "UserName": job.handle("UserName"), "AccessKeyId": job.id() });
+            Box::pin(job.remove(SERVICE, "DeleteAccessKey", input))
         },
     },
 ];

@@ -15,13 +15,7 @@ pub(super) const TYPES: &[ResourceHandlers] = &[ResourceHandlers {
     attributes: &["Arn"],
     create: |job| Box::pin(create(job)),
     update: |job| Box::pin(update(job)),
-    delete: |job| {
-        Box::pin(job.remove(
-            "iam",
-            "DeleteOpenIDConnectProvider",
-            json!({ ARN: job.id() }),
-        ))
-    },
+    delete: |job| Box::pin(job.remove_by_id("iam", "DeleteOpenIDConnectProvider", ARN)),
 }];
 
 async fn create(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {

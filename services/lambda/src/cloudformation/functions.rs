@@ -42,16 +42,7 @@ pub(super) const TYPES: &[ResourceHandlers] = &[
         ],
         create: |job| Box::pin(create_function(job)),
         update: |job| Box::pin(update_function(job)),
-        delete: |job| {
-            Box::pin(async move {
-                job.remove(
-                    SERVICE,
-                    "DeleteFunction",
-                    json!({ "FunctionName": job.id() }),
-                )
-                .await
-            })
-        },
+        delete: |job| Box::pin(job.remove_by_id(SERVICE, "DeleteFunction", "FunctionName")),
     },
     ResourceHandlers {
         name: "AWS::Lambda::Version",
@@ -59,10 +50,8 @@ pub(super) const TYPES: &[ResourceHandlers] = &[
         create: |job| Box::pin(publish_version(job)),
         update: |job| Box::pin(job.unchanged()),
         delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "FunctionName": job.handle("FunctionName"), "Qualifier": job.handle("Qualifier") });
-                job.remove(SERVICE, "DeleteFunction", input).await
-            })
+            let input = json!({ "FunctionName": job.handle("FunctionName"), "Qualifier": job.handle("Qualifier") });
+            Box::pin(job.remove(SERVICE, "DeleteFunction", input))
         },
     },
     ResourceHandlers {
@@ -71,10 +60,9 @@ pub(super) const TYPES: &[ResourceHandlers] = &[
         create: |job| Box::pin(alias(job, "CreateAlias")),
         update: |job| Box::pin(alias(job, "UpdateAlias")),
         delete: |job| {
-            Box::pin(async move {
-                let input = json!({ "FunctionName": job.handle("FunctionName"), "Name": job.handle("Name") });
-                job.remove(SERVICE, "DeleteAlias", input).await
-            })
+            let input =
+                json!({ "FunctionName": job.handle("FunctionName"), "Name": job.handle("Name") });
+            Box::pin(job.remove(SERVICE, "DeleteAlias", input))
         },
     },
     ResourceHandlers {
@@ -83,11 +71,9 @@ pub(super) const TYPES: &[ResourceHandlers] = &[
         create: |job| Box::pin(add_permission(job)),
         update: |job| Box::pin(job.unchanged()),
         delete: |job| {
-            Box::pin(async move {
-                let input =
-                    json!({ "FunctionName": job.handle("FunctionName"), "StatementId": job.id() });
-                job.remove(SERVICE, "RemovePermission", input).await
-            })
+            let input =
+                json!({ "FunctionName": job.handle("FunctionName"), "StatementId": job.id() });
+            Box::pin(job.remove(SERVICE, "RemovePermission", input))
         },
     },
     ResourceHandlers {
