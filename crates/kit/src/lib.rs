@@ -27,6 +27,7 @@
 //!   responses.
 //! - [`cloudformation`]: the resource types of a service.
 //! - [`InMemoryPlatform`]: an in-memory platform, on which a service is tested without a cluster.
+//!   [`testing`] has fake services for it.
 //!
 //! A service never reads a clock, draws a random number or opens a connection by itself.
 
@@ -65,6 +66,7 @@ mod source;
 mod steps;
 mod tags;
 mod target;
+pub mod testing;
 #[cfg(test)]
 mod tests;
 pub mod timers;

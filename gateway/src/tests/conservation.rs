@@ -8,9 +8,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::executor::block_on;
-use hearth_aws_protocol::model::Model;
 use hearth_kit::consumer::ConsumerMetrics;
-use hearth_kit::{Context, Error, InMemoryPlatform, SerializedOutput, Service};
+use hearth_kit::testing::fake_service;
+use hearth_kit::{Context, Error, InMemoryPlatform, Service};
 use hearth_s3events::TrackedRequest;
 use http::{Method, Request, Response};
 use parking_lot::Mutex;
@@ -91,24 +91,9 @@ impl Targets {
 
 /// Returns a service whose only operation goes to the fake targets.
 fn fake(name: &str, operation: &'static str, targets: &'static Targets) -> Service {
-    let any = json!({"shape": "Any"});
-    let model = json!({
-        "metadata": {"apiVersion": "1", "endpointPrefix": name, "jsonVersion": "1.0", "protocol": "json",
-            "serviceId": name, "targetPrefix": name},
-        "operations": {operation: {"input": {"shape": "Input"}}},
-        "shapes": {"Any": {"type": "string"}, "Input": {"type": "structure", "members": {
-            "QueueUrl": any, "InvocationType": any, "Payload": any,
-        }}},
-    });
-    let model: &'static Model = Box::leak(Box::new(Model::read(&model.to_string())));
-    Service::new(model, |_, _, _| Vec::new()).on_each(&[operation], move |_, _, members| {
-        Box::pin(async move {
-            let output = targets.respond(&Value::Object(members.named))?;
-            Ok(SerializedOutput {
-                json: output.to_string().into(),
-                payload: None,
-            })
-        })
+    let members = ["QueueUrl", "InvocationType", "Payload"];
+    fake_service(name, operation, &members, move |input| {
+        targets.respond(&input)
     })
 }
 
@@ -156,6 +141,9 @@ impl Scenario {
                     0 => targets.record(false),
                     failed => (0..failed).for_each(|_| targets.record(true)),
                 }
+            }
+            if request.uri().query() == Some("location") {
+                return Response::new(Bytes::from_static(b"<LocationConstraint/>"));
             }
             Response::default()
         });

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Context, ErrorCode, InMemoryPlatform, run};
+use hearth_kit::testing::{CallResult, call};
+use hearth_kit::{Context, InMemoryPlatform, run};
 use http::{Request, Response};
 use serde_json::{Value, json};
 
@@ -34,12 +35,8 @@ impl Cluster {
         Self { memory, cx }
     }
 
-    pub(crate) fn call(&self, operation: &str, input: Value) -> Result<Value, (ErrorCode, String)> {
-        let members = input.as_object().unwrap().clone().into();
-        let response = run(crate::service().call(&self.cx, operation, members));
-        response
-            .map(|response| response.members().unwrap().into())
-            .map_err(|error| (error.code(), error.message().to_owned()))
+    pub(crate) fn call(&self, operation: &str, input: Value) -> CallResult {
+        call(&crate::service(), &self.cx, operation, input)
     }
 
     pub(crate) fn ok(&self, operation: &str, input: Value) -> Value {

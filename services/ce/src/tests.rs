@@ -1,10 +1,10 @@
 //! Billing tests on an in-memory platform, with a fake service that returns the tags of one
 //! function.
 
-use hearth_aws_protocol::model::Model;
 use hearth_core::ids::AccountId;
 use hearth_core::usage::items::{DURATION, QUEUE_MESSAGES, REQUESTS};
-use hearth_kit::{Context, InMemoryPlatform, SerializedOutput, Service, run};
+use hearth_kit::testing::fake_service;
+use hearth_kit::{Context, InMemoryPlatform, Service, run};
 use serde_json::{Value, json};
 
 /// 2023-11-14T22:13:20Z
@@ -12,29 +12,14 @@ const NOW_MS: u64 = 1_700_000_000_000;
 
 /// Creates a fake Lambda with the operation that reads tags.
 fn lambda() -> Service {
-    let model = json!({
-        "metadata": {"apiVersion": "1", "endpointPrefix": "lambda", "jsonVersion": "1.0", "protocol": "json",
-            "serviceId": "lambda", "targetPrefix": "lambda"},
-        "operations": {"ListTags": {"input": {"shape": "Input"}}},
-        "shapes": {
-            "Input": {"type": "structure", "members": {"Resource": {"shape": "Text"}}},
-            "Text": {"type": "string"},
-        },
-    });
-    let model: &'static Model = Box::leak(Box::new(Model::read(&model.to_string())));
-    Service::new(model, |_, _, _| Vec::new()).on_each(&["ListTags"], |_, _, members| {
-        Box::pin(async move {
-            let arn = members.named["Resource"].as_str().unwrap_or_default();
-            let tags = if arn.ends_with(":function:f") {
-                json!({"team": "blue"})
-            } else {
-                json!({})
-            };
-            Ok(SerializedOutput {
-                json: json!({"Tags": tags}).to_string().into(),
-                payload: None,
-            })
-        })
+    fake_service("lambda", "ListTags", &["Resource"], |input| {
+        let arn = input["Resource"].as_str().unwrap_or_default();
+        let tags = if arn.ends_with(":function:f") {
+            json!({"team": "blue"})
+        } else {
+            json!({})
+        };
+        Ok(json!({"Tags": tags}))
     })
 }
 

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use hearth_aws_protocol::model::Model;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Context, ErrorCode, InMemoryPlatform, SerializedOutput, Service, run};
+use hearth_kit::testing::{CallResult, call, fake_service};
+use hearth_kit::{Context, InMemoryPlatform, Service, run};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -21,34 +21,19 @@ type RecordedInputs = Arc<Mutex<Vec<Value>>>;
 
 /// Creates a fake service with one operation, which records its inputs.
 fn fake(name: &str, operation: &'static str, seen: &RecordedInputs) -> Service {
-    let any = json!({"shape": "Any"});
-    let model = json!({
-        "metadata": {"apiVersion": "1", "endpointPrefix": name, "jsonVersion": "1.0", "protocol": "json",
-            "serviceId": name, "targetPrefix": name},
-        "operations": {operation: {"input": {"shape": "Input"}}},
-        "shapes": {
-            "Any": {"type": "string"},
-            "Texts": {"type": "list", "member": any},
-            "Entries": {"type": "list", "member": {"shape": "Entry"}},
-            "Entry": {"type": "structure", "members": {
-                "Source": any, "DetailType": any, "Detail": any, "Resources": {"shape": "Texts"},
-            }},
-            "Input": {"type": "structure", "members": {
-                "TopicArn": any, "Subject": any, "Message": any, "FunctionName": any,
-                "InvocationType": any, "Payload": any, "Entries": {"shape": "Entries"},
-            }},
-        },
-    });
-    let model: &'static Model = Box::leak(Box::new(Model::read(&model.to_string())));
-    let seen: &'static RecordedInputs = Box::leak(Box::new(Arc::clone(seen)));
-    Service::new(model, |_, _, _| Vec::new()).on_each(&[operation], move |_, _, members| {
-        Box::pin(async move {
-            seen.lock().push(Value::Object(members.named));
-            Ok(SerializedOutput {
-                json: r#"{"FailedEntryCount": 0}"#.into(),
-                payload: None,
-            })
-        })
+    let members = [
+        "TopicArn",
+        "Subject",
+        "Message",
+        "FunctionName",
+        "InvocationType",
+        "Payload",
+        "Entries",
+    ];
+    let seen = Arc::clone(seen);
+    fake_service(name, operation, &members, move |input| {
+        seen.lock().push(input);
+        Ok(json!({"FailedEntryCount": 0}))
     })
 }
 
@@ -83,12 +68,8 @@ impl TestEnv {
         }
     }
 
-    fn call(&self, operation: &str, input: Value) -> Result<Value, (ErrorCode, String)> {
-        let members = input.as_object().unwrap().clone().into();
-        let response = run(self.service.call(&self.cx, operation, members));
-        response
-            .map(|response| response.members().unwrap().into())
-            .map_err(|error| (error.code(), error.message().to_owned()))
+    fn call(&self, operation: &str, input: Value) -> CallResult {
+        call(&self.service, &self.cx, operation, input)
     }
 
     fn ok(&self, operation: &str, input: Value) -> Value {

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use hearth_kit::{
-    Context, InMemoryPlatform, InputMembers, InvocationOutput, SerializedOutput, Service, run,
-};
+use hearth_kit::testing::fake_service;
+use hearth_kit::{Context, InMemoryPlatform, InputMembers, InvocationOutput, Service, run};
 use http::{Request, Response};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -25,23 +24,11 @@ type LoggedLines = Arc<Mutex<Vec<String>>>;
 
 /// Returns a fake service that records the lines of `PutLogEvents`.
 fn logs(lines: &LoggedLines) -> Service {
-    let any = json!({ "shape": "Any" });
-    let model = json!({
-        "metadata": { "apiVersion": "1", "endpointPrefix": "logs", "jsonVersion": "1.0",
-            "protocol": "json", "serviceId": "logs", "targetPrefix": "logs" },
-        "operations": { "PutLogEvents": { "input": { "shape": "Input" } } },
-        "shapes": { "Any": { "type": "string" },
-            "Input": { "type": "structure", "members": { "logEvents": any } } },
-    });
-    let model = Box::leak(Box::new(super::Model::read(&model.to_string())));
-    let lines: &'static LoggedLines = Box::leak(Box::new(Arc::clone(lines)));
-    let service = Service::new(model, |_, _, _| Vec::new()).with_validator(|_, _| Ok(()));
-    service.on_each(&["PutLogEvents"], move |_, _, members| {
-        Box::pin(async move {
-            let line = members.named["logEvents"][0]["message"].as_str();
-            lines.lock().push(line.unwrap().to_owned());
-            Ok(SerializedOutput::default())
-        })
+    let lines = Arc::clone(lines);
+    fake_service("logs", "PutLogEvents", &["logEvents"], move |input| {
+        let line = input["logEvents"][0]["message"].as_str();
+        lines.lock().push(line.unwrap().to_owned());
+        Ok(json!({}))
     })
 }
 

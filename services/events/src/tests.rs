@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hearth_aws_protocol::model::Model;
-use hearth_kit::{Context, Error, ErrorCode, InMemoryPlatform, SerializedOutput, Service, run};
+use hearth_kit::testing::{CallResult, call, fake_service};
+use hearth_kit::{Context, Error, InMemoryPlatform, Service, run};
 use http::{Request, Response};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -23,38 +23,27 @@ type RecordedInputs = Arc<Mutex<Vec<Value>>>;
 
 /// Creates a fake service that records its inputs. Inputs with `gone` are for a resource that does
 /// not exist, and those with `busy` fail with a transient error.
-fn fake(name: &str, operations: &'static [&'static str], seen: &RecordedInputs) -> Service {
-    let all = operations
-        .iter()
-        .map(|name| ((*name).to_owned(), json!({"input": {"shape": "Input"}})));
-    let any = json!({"shape": "Any"});
-    let model = json!({
-        "metadata": {"apiVersion": "1", "endpointPrefix": name, "jsonVersion": "1.0", "protocol": "json",
-            "serviceId": name, "targetPrefix": name},
-        "operations": Value::Object(all.collect()),
-        "shapes": {"Any": {"type": "string"}, "Input": {"type": "structure", "members": {
-            "QueueUrl": any, "MessageBody": any, "MessageAttributes": any, "MessageGroupId": any,
-            "FunctionName": any, "InvocationType": any, "Payload": any,
-        }}},
-    });
-    let model: &'static Model = Box::leak(Box::new(Model::read(&model.to_string())));
-    let seen: &'static RecordedInputs = Box::leak(Box::new(Arc::clone(seen)));
-    Service::new(model, |_, _, _| Vec::new()).on_each(operations, move |_, _, members| {
-        Box::pin(async move {
-            let input = Value::Object(members.named);
-            let text = input.to_string();
-            if text.contains("gone") && !text.contains("RULE_ARN") {
-                return Err(Error::new(codes::RESOURCE_NOT_FOUND, "It is gone."));
-            }
-            if text.contains("busy") && !text.contains("RULE_ARN") {
-                return Err(Error::service_unavailable("It is busy."));
-            }
-            seen.lock().push(input);
-            Ok(SerializedOutput {
-                json: r#"{"MessageId": "m"}"#.into(),
-                payload: None,
-            })
-        })
+fn fake(name: &str, operation: &'static str, seen: &RecordedInputs) -> Service {
+    let members = [
+        "QueueUrl",
+        "MessageBody",
+        "MessageAttributes",
+        "MessageGroupId",
+        "FunctionName",
+        "InvocationType",
+        "Payload",
+    ];
+    let seen = Arc::clone(seen);
+    fake_service(name, operation, &members, move |input| {
+        let text = input.to_string();
+        if text.contains("gone") && !text.contains("RULE_ARN") {
+            return Err(Error::new(codes::RESOURCE_NOT_FOUND, "It is gone."));
+        }
+        if text.contains("busy") && !text.contains("RULE_ARN") {
+            return Err(Error::service_unavailable("It is busy."));
+        }
+        seen.lock().push(input);
+        Ok(json!({"MessageId": "m"}))
     })
 }
 
@@ -73,8 +62,8 @@ impl TestEnv {
         let web: Arc<Mutex<Vec<Request<Bytes>>>> = Arc::default();
         let services = vec![
             crate::service(),
-            fake("sqs", &["SendMessage"], &queue),
-            fake("lambda", &["Invoke"], &function),
+            fake("sqs", "SendMessage", &queue),
+            fake("lambda", "Invoke", &function),
             hearth_secretsmanager::service(),
         ];
         let requests = Arc::clone(&web);
@@ -92,12 +81,8 @@ impl TestEnv {
         }
     }
 
-    fn call(&self, operation: &str, input: Value) -> Result<Value, (ErrorCode, String)> {
-        let members = input.as_object().unwrap().clone().into();
-        let response = run(self.service.call(&self.cx, operation, members));
-        response
-            .map(|response| response.members().unwrap().into())
-            .map_err(|error| (error.code(), error.message().to_owned()))
+    fn call(&self, operation: &str, input: Value) -> CallResult {
+        call(&self.service, &self.cx, operation, input)
     }
 
     fn ok(&self, operation: &str, input: Value) -> Value {

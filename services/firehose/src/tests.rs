@@ -10,6 +10,7 @@ use futures::executor::block_on;
 use hearth_core::events::DELIVERIES;
 use hearth_core::messages::Target;
 use hearth_core::store::Key;
+use hearth_kit::testing::{call, empty_service};
 use hearth_kit::{Context, InMemoryPlatform, SerializedOutput, Service, run};
 use http::Response;
 use parking_lot::Mutex;
@@ -23,15 +24,8 @@ type WrittenObjects = Arc<Mutex<Vec<(String, Bytes)>>>;
 /// Returns a service with a function that converts letters to uppercase. It drops `drop` and fails
 /// for `bad`. It never responds if the first record is `slow`.
 fn functions() -> Service {
-    let any = json!({"shape": "Any"});
-    let model = json!({
-        "metadata": {"apiVersion": "1", "endpointPrefix": "lambda", "jsonVersion": "1.0", "protocol": "json",
-            "serviceId": "lambda", "targetPrefix": "lambda"},
-        "operations": {"Invoke": {"input": {"shape": "Input"}}},
-        "shapes": {"Any": {"type": "string"}, "Input": {"type": "structure", "members": {"FunctionName": any, "Payload": any}}},
-    });
-    let model = Box::leak(Box::new(super::Model::read(&model.to_string())));
-    Service::new(model, |_, _, _| Vec::new()).on_each(&["Invoke"], |_, _, members| {
+    let service = empty_service("lambda", "Invoke", &["FunctionName", "Payload"]);
+    service.on_each(&["Invoke"], |_, _, members| {
         Box::pin(async move {
             let event = members.named["Payload"].as_str().unwrap();
             let event: Value = serde_json::from_str(event).unwrap();
@@ -86,11 +80,8 @@ impl TestEnv {
     }
 
     fn call(&self, operation: &str, input: Value) -> Result<Value, (String, String)> {
-        let members = input.as_object().unwrap().clone().into();
-        let response = run(self.service.call(&self.cx, operation, members));
-        response
-            .map(|response| response.members().unwrap().into())
-            .map_err(|error| (error.code().name.to_owned(), error.message().to_owned()))
+        let response = call(&self.service, &self.cx, operation, input);
+        response.map_err(|(code, message)| (code.name.to_owned(), message))
     }
 
     fn create(&self, more: Value) -> Result<Value, (String, String)> {

@@ -5,8 +5,8 @@ mod conservation;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hearth_aws_protocol::model::Model;
-use hearth_kit::{Context, Error, InMemoryPlatform, SerializedOutput, Service, run};
+use hearth_kit::testing::{call, fake_service};
+use hearth_kit::{Context, InMemoryPlatform, Service, run};
 use hearth_lambda::mapping::{Pipe, queue};
 use http::Response;
 use parking_lot::Mutex;
@@ -22,56 +22,24 @@ const ROLE: &str = "arn:aws:iam::123456789012:role/pipes";
 /// The calls to other services.
 type RecordedCalls = Arc<Mutex<Vec<Value>>>;
 
-/// The response of a fake service to an input.
-type Respond = dyn Fn(Value) -> Result<Value, Error> + Send + Sync;
-
-/// Creates a fake service with one operation.
-fn fake_service(
-    name: &str,
-    operation: &'static str,
-    respond: impl Fn(Value) -> Result<Value, Error> + Send + Sync + 'static,
-) -> Service {
-    let any = json!({"shape": "Any"});
-    let names = [
-        "FunctionName",
-        "Payload",
-        "QueueUrl",
-        "Entries",
-        "InvocationType",
-        "PublishBatchRequestEntries",
-        "Records",
-        "logEvents",
-    ];
-    let members = names.map(|name| (name.to_owned(), any.clone()));
-    let model = json!({
-        "metadata": {"apiVersion": "1", "endpointPrefix": name, "jsonVersion": "1.0", "protocol": "json",
-            "serviceId": name, "targetPrefix": name},
-        "operations": {operation: {"input": {"shape": "Input"}}},
-        "shapes": {"Any": {"type": "string"},
-            "Input": {"type": "structure", "members": Value::Object(members.into_iter().collect())}},
-    });
-    let model: &'static Model = Box::leak(Box::new(Model::read(&model.to_string())));
-    let respond: &'static Respond = Box::leak(Box::new(respond));
-    Service::new(model, |_, _, _| Vec::new()).on_each(
-        Box::leak(Box::new([operation])),
-        move |_, _, members| {
-            Box::pin(async move {
-                let response = respond(Value::Object(members.named));
-                response.map(|response| SerializedOutput {
-                    json: response.to_string().into(),
-                    payload: None,
-                })
-            })
-        },
-    )
-}
+/// The input members that the fake services receive.
+const MEMBERS: &[&str] = &[
+    "FunctionName",
+    "Payload",
+    "QueueUrl",
+    "Entries",
+    "InvocationType",
+    "PublishBatchRequestEntries",
+    "Records",
+    "logEvents",
+];
 
 /// Creates a fake service that records its inputs. As a function, it returns its events except
 /// those that contain `drop`, and reports those that contain `bad` as failed. As any other service,
 /// it reports the entries that contain `bad` as failed.
 fn fake(name: &str, operation: &'static str, seen: &RecordedCalls) -> Service {
     let seen = Arc::clone(seen);
-    fake_service(name, operation, move |mut input| {
+    fake_service(name, operation, MEMBERS, move |mut input| {
         let response = match input["Payload"].as_str() {
             Some(payload) => {
                 let events: Value = serde_json::from_str(payload).unwrap();
@@ -131,11 +99,8 @@ impl TestEnv {
     }
 
     fn call(&self, operation: &str, input: Value) -> Result<Value, (String, String)> {
-        let members = input.as_object().unwrap().clone().into();
-        let response = run(self.service.call(&self.cx, operation, members));
-        response
-            .map(|response| response.members().unwrap().into())
-            .map_err(|error| (error.code().name.to_owned(), error.message().to_owned()))
+        let response = call(&self.service, &self.cx, operation, input);
+        response.map_err(|(code, message)| (code.name.to_owned(), message))
     }
 
     /// Creates a pipe, and passes a batch through it. Returns the indexes of the records to retry,

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_aws_protocol::ErrorCode;
-use hearth_aws_protocol::model::Model;
 use hearth_core::ids::AccountId;
 use hearth_core::store::{ChangedDocument, Key};
-use hearth_kit::{Error, InMemoryPlatform, Platform as _, SerializedOutput, Service, Update, run};
+use hearth_kit::testing::fake_service;
+use hearth_kit::{Error, InMemoryPlatform, Platform as _, Service, Update, run};
 use http::{Method, Request, Response, StatusCode};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -25,35 +25,19 @@ fn target(name: &str, operation: &'static str, taken: RecordedInputs) -> Service
         "MessageSystemAttributes",
         "QueueUrl",
     ];
-    let members = members.map(|member| (member.to_owned(), json!({ "shape": "Any" })));
-    let members = Value::Object(members.into_iter().collect());
-    let model = json!({
-        "metadata": {
-            "apiVersion": "1", "endpointPrefix": name, "jsonVersion": "1.0", "protocol": "json",
-            "serviceId": name, "targetPrefix": name,
-        },
-        "operations": { operation: { "input": { "shape": "Input" } } },
-        "shapes": { "Input": { "type": "structure", "members": members }, "Any": { "type": "string" } },
-    });
-    let model: &'static Model = Box::leak(Box::new(Model::read(&model.to_string())));
-    Service::new(model, |_, _, _| Vec::new()).on_each(&[operation], move |_, _, members| {
-        Box::pin(async move {
-            let text = Value::Object(members.named).to_string();
-            if text.contains("none") {
-                let code = ErrorCode::new("AWS.SimpleQueueService.NonExistentQueue", 400);
-                return Err(Error::new(code, "The specified queue does not exist."));
-            }
-            let mut taken = taken.lock();
-            if text.contains("later") && taken.iter().all(|one| one != "refused") {
-                taken.push("refused".into());
-                return Err(Error::service_unavailable("Later."));
-            }
-            taken.push(text.parse().unwrap());
-            Ok(SerializedOutput {
-                json: r#"{"MessageId": "m", "FailedEntryCount": 0}"#.into(),
-                payload: None,
-            })
-        })
+    fake_service(name, operation, &members, move |input| {
+        let text = input.to_string();
+        if text.contains("none") {
+            let code = ErrorCode::new("AWS.SimpleQueueService.NonExistentQueue", 400);
+            return Err(Error::new(code, "The specified queue does not exist."));
+        }
+        let mut taken = taken.lock();
+        if text.contains("later") && taken.iter().all(|one| one != "refused") {
+            taken.push("refused".into());
+            return Err(Error::service_unavailable("Later."));
+        }
+        taken.push(input);
+        Ok(json!({"MessageId": "m", "FailedEntryCount": 0}))
     })
 }
 

@@ -3,11 +3,9 @@
 
 use std::sync::Arc;
 
-use hearth_aws_protocol::model::Model;
 use hearth_core::ids::AccountId;
-use hearth_kit::{
-    Context, Error, ErrorCode, InMemoryPlatform, SerializedOutput, Service, StoredDocument, run,
-};
+use hearth_kit::testing::{CallResult, call, fake_service};
+use hearth_kit::{Context, Error, InMemoryPlatform, Service, StoredDocument, run};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -24,29 +22,19 @@ type RecordedInputs = Arc<Mutex<Vec<Value>>>;
 
 /// Creates a fake queue service. The queue `gone` does not exist.
 fn queues(seen: &RecordedInputs) -> Service {
-    let any = json!({"shape": "Any"});
-    let model = json!({
-        "metadata": {"apiVersion": "1", "endpointPrefix": "sqs", "jsonVersion": "1.0", "protocol": "json",
-            "serviceId": "sqs", "targetPrefix": "sqs"},
-        "operations": {"SendMessage": {"input": {"shape": "Input"}}},
-        "shapes": {"Any": {"type": "string"}, "Input": {"type": "structure", "members": {
-            "QueueUrl": any, "MessageBody": any, "MessageAttributes": any, "MessageGroupId": any,
-        }}},
-    });
-    let model: &'static Model = Box::leak(Box::new(Model::read(&model.to_string())));
-    let seen: &'static RecordedInputs = Box::leak(Box::new(Arc::clone(seen)));
-    Service::new(model, |_, _, _| Vec::new()).on_each(&["SendMessage"], move |_, _, members| {
-        Box::pin(async move {
-            let input = Value::Object(members.named);
-            if input["QueueUrl"].as_str().unwrap().ends_with("/gone") {
-                return Err(Error::new(codes::RESOURCE_NOT_FOUND, "gone"));
-            }
-            seen.lock().push(input);
-            Ok(SerializedOutput {
-                json: r#"{"MessageId": "m"}"#.into(),
-                payload: None,
-            })
-        })
+    let members = [
+        "QueueUrl",
+        "MessageBody",
+        "MessageAttributes",
+        "MessageGroupId",
+    ];
+    let seen = Arc::clone(seen);
+    fake_service("sqs", "SendMessage", &members, move |input| {
+        if input["QueueUrl"].as_str().unwrap().ends_with("/gone") {
+            return Err(Error::new(codes::RESOURCE_NOT_FOUND, "gone"));
+        }
+        seen.lock().push(input);
+        Ok(json!({"MessageId": "m"}))
     })
 }
 
@@ -71,20 +59,11 @@ impl TestEnv {
         }
     }
 
-    fn call(&self, operation: &str, input: Value) -> Result<Value, (ErrorCode, String)> {
-        let members = input.as_object().unwrap().clone().into();
-        let response = run(self.service.call(&self.cx, operation, members));
-        response
-            .map(|response| response.members().unwrap().into())
-            .map_err(|error| (error.code(), error.message().to_owned()))
+    fn call(&self, operation: &str, input: Value) -> CallResult {
+        call(&self.service, &self.cx, operation, input)
     }
 
-    fn create(
-        &self,
-        name: &str,
-        expression: &str,
-        more: Value,
-    ) -> Result<Value, (ErrorCode, String)> {
+    fn create(&self, name: &str, expression: &str, more: Value) -> CallResult {
         let mut input = json!({
             "Name": name,
             "ScheduleExpression": expression,

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use hearth_aws_protocol::model::Model;
 use hearth_core::ids::AccountId;
-use hearth_kit::{Context, Error, ErrorCode, InMemoryPlatform, SerializedOutput, Service, run};
+use hearth_kit::testing::{CallResult, call, fake_service};
+use hearth_kit::{Context, Error, InMemoryPlatform, Service, run};
 use http::{Request, Response};
 use parking_lot::Mutex;
 use rsa::PublicKey;
@@ -27,30 +27,23 @@ type RecordedInputs = Arc<Mutex<Vec<Value>>>;
 /// Creates a fake service with one operation, which records its inputs. An input that contains
 /// `gone` is treated as a request for a resource that does not exist.
 fn fake(name: &str, operation: &'static str, seen: &RecordedInputs) -> Service {
-    let any = json!({"shape": "Any"});
-    let model = json!({
-        "metadata": {"apiVersion": "1", "endpointPrefix": name, "jsonVersion": "1.0", "protocol": "json",
-            "serviceId": name, "targetPrefix": name},
-        "operations": {operation: {"input": {"shape": "Input"}}},
-        "shapes": {"Any": {"type": "string"}, "Input": {"type": "structure", "members": {
-            "QueueUrl": any, "MessageBody": any, "MessageAttributes": any, "MessageGroupId": any,
-            "MessageDeduplicationId": any, "FunctionName": any, "InvocationType": any, "Payload": any,
-        }}},
-    });
-    let model: &'static Model = Box::leak(Box::new(Model::read(&model.to_string())));
-    let seen: &'static RecordedInputs = Box::leak(Box::new(Arc::clone(seen)));
-    Service::new(model, |_, _, _| Vec::new()).on_each(&[operation], move |_, _, members| {
-        Box::pin(async move {
-            let input = Value::Object(members.named);
-            if input.to_string().contains("gone") {
-                return Err(Error::new(codes::RESOURCE_NOT_FOUND, "gone"));
-            }
-            seen.lock().push(input);
-            Ok(SerializedOutput {
-                json: r#"{"MessageId": "m"}"#.into(),
-                payload: None,
-            })
-        })
+    let members = [
+        "QueueUrl",
+        "MessageBody",
+        "MessageAttributes",
+        "MessageGroupId",
+        "MessageDeduplicationId",
+        "FunctionName",
+        "InvocationType",
+        "Payload",
+    ];
+    let seen = Arc::clone(seen);
+    fake_service(name, operation, &members, move |input| {
+        if input.to_string().contains("gone") {
+            return Err(Error::new(codes::RESOURCE_NOT_FOUND, "gone"));
+        }
+        seen.lock().push(input);
+        Ok(json!({"MessageId": "m"}))
     })
 }
 
@@ -99,12 +92,8 @@ impl TestEnv {
         }
     }
 
-    fn call(&self, operation: &str, input: &Value) -> Result<Value, (ErrorCode, String)> {
-        let members = input.as_object().unwrap().clone().into();
-        let response = run(self.service.call(&self.cx, operation, members));
-        response
-            .map(|response| response.members().unwrap().into())
-            .map_err(|error| (error.code(), error.message().to_owned()))
+    fn call(&self, operation: &str, input: &Value) -> CallResult {
+        call(&self.service, &self.cx, operation, input.clone())
     }
 
     fn ok(&self, operation: &str, input: Value) -> Value {
@@ -488,7 +477,7 @@ fn devices_are_registered_but_get_no_messages() {
         .call("Publish", &json!({"TargetArn": device, "Message": "m"}))
         .unwrap_err();
     assert!(
-        code == codes::INVALID_PARAMETER && text.contains("no way"),
+        code == codes::INVALID_PARAMETER && text.contains("does not send mobile push"),
         "{text}"
     );
     world.ok(

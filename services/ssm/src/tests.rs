@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use hearth_core::ids::AccountId;
-use hearth_kit::{Context, ErrorCode, InMemoryPlatform, Service, run};
+use hearth_kit::testing::{CallResult, call};
+use hearth_kit::{Context, ErrorCode, InMemoryPlatform, Service};
 use serde_json::{Value, json};
 
 use crate::model::codes;
@@ -29,12 +30,8 @@ impl SsmFixture {
         }
     }
 
-    fn call(&self, operation: &str, input: &Value) -> Result<Value, (ErrorCode, String)> {
-        let members = input.as_object().unwrap().clone().into();
-        let response = run(self.service.call(&self.cx, operation, members));
-        response
-            .map(|response| response.members().unwrap().into())
-            .map_err(|error| (error.code(), error.message().to_owned()))
+    fn call(&self, operation: &str, input: &Value) -> CallResult {
+        call(&self.service, &self.cx, operation, input.clone())
     }
 
     fn ok(&self, operation: &str, input: Value) -> Value {

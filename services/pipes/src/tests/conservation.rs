@@ -12,6 +12,7 @@ use bytes::Bytes;
 use hearth_core::ids::{MonotonicMs, UnixMs};
 use hearth_core::limits::{ASYNC_REQUEST_MAX_BYTES, SYNC_REQUEST_MAX_BYTES};
 use hearth_kit::requests::{Invoke, QueueMessage};
+use hearth_kit::testing::fake_service;
 use hearth_kit::{CallError, Context, InMemoryPlatform, run};
 use hearth_lambda::mapping::Pipe;
 use hearth_lambda::mapping::delivery::{RecordOutcomes, SourceBatch};
@@ -24,7 +25,7 @@ use http::{Response, StatusCode};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::{FUNCTION, QUEUE, ROLE, STREAM, fake_service};
+use super::{FUNCTION, MEMBERS, QUEUE, ROLE, STREAM};
 
 const NOW_S: u64 = 1_700_000_000;
 const FIFO: &str = "arn:aws:sqs:us-east-1:123456789012:q.fifo";
@@ -130,7 +131,7 @@ impl Delivered {
         let mut services = vec![crate::service()];
         for (name, operation) in operations {
             let delivered = self.clone();
-            services.push(fake_service(name, operation, move |input| {
+            services.push(fake_service(name, operation, MEMBERS, move |input| {
                 delivered.respond(&input)
             }));
         }

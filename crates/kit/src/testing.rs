@@ -1,0 +1,58 @@
+//! Helpers for tests on the [`InMemoryPlatform`](crate::InMemoryPlatform): fake services, and calls
+//! with JSON as clients send it.
+
+use hearth_aws_protocol::model::Model;
+use serde_json::{Map, Value, json};
+
+use crate::{Context, Error, ErrorCode, SerializedOutput, Service, run};
+
+/// The members of a response, or the code and the message of an error.
+pub type CallResult = Result<Value, (ErrorCode, String)>;
+
+/// Calls an operation of a service, without authorization.
+///
+/// # Errors
+/// The operation fails.
+///
+/// # Panics
+/// The input or the output is not a JSON object.
+pub fn call(service: &Service, cx: &Context, operation: &str, input: Value) -> CallResult {
+    let Value::Object(members) = input else {
+        panic!("the input of {operation} is not an object");
+    };
+    let response = run(service.call(cx, operation, members.into()));
+    let response = response.map_err(|error| (error.code(), error.message().to_owned()))?;
+    Ok(response.members().expect("an output is an object").into())
+}
+
+/// Creates a service that declares one operation, and has no handler for it yet. The handler gets
+/// only the input members that are named in `members`. They may have any type.
+pub fn empty_service(name: &str, operation: &str, members: &[&str]) -> Service {
+    let any = |member: &&str| ((*member).to_owned(), json!({"shape": "Any"}));
+    let members: Map<String, Value> = members.iter().map(any).collect();
+    let model = json!({
+        "metadata": {"apiVersion": "1", "endpointPrefix": name, "jsonVersion": "1.0", "protocol": "json",
+            "serviceId": name, "targetPrefix": name},
+        "operations": {operation: {"input": {"shape": "Input"}}},
+        "shapes": {"Any": {"type": "string"}, "Input": {"type": "structure", "members": members}},
+    });
+    let model: &'static Model = Box::leak(Box::new(Model::read(&model.to_string())));
+    Service::new(model, |_, _, _| Vec::new()).with_validator(|_, _| Ok(()))
+}
+
+/// Creates an [`empty_service`] whose operation maps its input to its output with `respond`.
+pub fn fake_service<F>(name: &str, operation: &'static str, members: &[&str], respond: F) -> Service
+where
+    F: Fn(Value) -> Result<Value, Error> + Send + Sync + 'static,
+{
+    let respond: &'static F = Box::leak(Box::new(respond));
+    empty_service(name, operation, members).on_each(&[operation], move |_, _, input| {
+        Box::pin(async move {
+            let output = respond(Value::Object(input.named))?;
+            Ok(SerializedOutput {
+                json: output.to_string().into(),
+                payload: None,
+            })
+        })
+    })
+}
