@@ -1,4 +1,4 @@
-//! Common handler steps: update one document, list documents page by page.
+//! Common handler steps: update or delete one document, list documents page by page.
 
 use crate::{Context, DocumentType, Error, StoredDocument, page, transact};
 
@@ -28,6 +28,23 @@ impl Context {
             result
         })?;
         Ok(Some(result))
+    }
+
+    /// Deletes one document and returns it. Returns `None` if there is no such document.
+    ///
+    /// # Errors
+    /// The controllers do not respond, or every attempt hit a conflict.
+    pub async fn delete<T: DocumentType>(
+        &self,
+        name: &str,
+    ) -> Result<Option<StoredDocument<T>>, Error> {
+        transact!(self, |plan| {
+            let Some(found) = self.get::<T>(name).await? else {
+                return Ok(None);
+            };
+            plan.delete(&found);
+            Some(found)
+        })
     }
 
     /// Returns one page of a list in name order, and the token of the next page. Only documents
@@ -68,7 +85,6 @@ impl Context {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
 
     use hearth_aws_protocol::codes;
     use serde::{Deserialize, Serialize};
@@ -86,9 +102,9 @@ mod tests {
     fn context(count: usize) -> Context {
         let cx = InMemoryPlatform::new(0).context(&"123456789012".parse().unwrap());
         for number in 0..count {
-            let mut plan = cx.attempts().next().unwrap();
-            let (name, tags) = (format!("n{number:04}"), BTreeMap::new());
-            plan.create(NewDocument::new(&name, &Number(number)).with_tags(&tags))
+            let mut plan = cx.plan();
+            let name = format!("n{number:04}");
+            plan.create(NewDocument::new(&name, &Number(number)))
                 .unwrap();
             assert!(run(cx.commit(plan)).unwrap());
         }

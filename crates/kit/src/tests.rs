@@ -95,7 +95,7 @@ async fn delete(cx: &Context, input: DeleteRequest) -> Result<(), Error> {
     let found = found.ok_or_else(|| Error::validation("none"))?;
     assert_eq!(found.secret.as_deref(), Some("hush"));
     assert!(!format!("{found:?}").contains("hush"));
-    let mut plan = cx.attempts().next().unwrap();
+    let mut plan = cx.plan();
     plan.delete(&found);
     cx.commit(plan).await?;
     Ok(())
@@ -181,12 +181,12 @@ fn all_documents_are_visited_page_by_page() {
     let cx = memory.context(&"123456789012".parse().unwrap());
     let names: Vec<String> = (0..450).map(|number| format!("a{number:03}")).collect();
     for name in names.iter().chain([&"b".to_owned()]) {
-        let mut plan = cx.attempts().next().unwrap();
+        let mut plan = cx.plan();
         plan.create(NewDocument::new(name, &Counter { count: 1 }))
             .unwrap();
         assert!(run(cx.commit(plan)).unwrap());
     }
-    let mut plan = cx.attempts().next().unwrap();
+    let mut plan = cx.plan();
     plan.remove::<Counter>("a007");
     assert!(run(cx.commit(plan)).unwrap());
 

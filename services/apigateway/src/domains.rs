@@ -284,8 +284,6 @@ pub(crate) async fn delete_base_path_mapping(
 ) -> Result<(), Error> {
     let domain = input.domain_name.to_ascii_lowercase();
     let name = format!("{domain}/{}", path(&input.base_path));
-    transact!(cx, |plan| {
-        let found = cx.get::<BasePath>(&name).await?.ok_or_else(no_mapping)?;
-        plan.delete(&found);
-    })
+    let deleted = cx.delete::<BasePath>(&name).await?;
+    deleted.map(drop).ok_or_else(no_mapping)
 }

@@ -231,10 +231,8 @@ pub(crate) async fn update_stage(cx: &Context, input: UpdateStageRequest) -> Res
 
 pub(crate) async fn delete_stage(cx: &Context, input: DeleteStageRequest) -> Result<(), Error> {
     let name = name(input.rest_api_id, input.stage_name);
-    transact!(cx, |plan| {
-        let found = cx.get::<Stage>(&name).await?.ok_or_else(no_stage)?;
-        plan.delete(&found);
-    })
+    let deleted = cx.delete::<Stage>(&name).await?;
+    deleted.map(drop).ok_or_else(no_stage)
 }
 
 pub(crate) async fn flush_stage_cache(

@@ -2,9 +2,7 @@
 
 use hearth_apigateway_shared::access_log;
 use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
-use hearth_kit::{
-    Context, Error, HandlerResult, NewDocument, StoredDocument, too_many_writers, transact,
-};
+use hearth_kit::{Context, Error, HandlerResult, NewDocument, StoredDocument, transact};
 use serde_json::{Value, json};
 
 use crate::apis::TAGS;
@@ -205,9 +203,7 @@ async fn change_stage(
 
 pub(crate) async fn delete(cx: &Context, _: &str, members: InputMembers) -> HandlerResult {
     let found = found(cx, &members.named).await?;
-    let Some(mut plan) = cx.attempts().next() else {
-        return Err(too_many_writers());
-    };
+    let mut plan = cx.plan();
     plan.remove::<Stage>(&found.name);
     cx.commit(plan).await?;
     Ok(SerializedOutput::default())

@@ -1,6 +1,6 @@
 //! Change sets: definitions that are reviewed before they are executed.
 
-use hearth_kit::{Context, Error, StoredDocument, page, timestamp};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, page, timestamp};
 use serde_json::{Value, json};
 
 use crate::definition::{DefinitionInput, prepare};
@@ -13,7 +13,6 @@ use crate::model::{
 };
 use crate::names::check_stack;
 use crate::preview::{self, Change, PropertyChange};
-use crate::run::new;
 use crate::stacks::{begin, check_role, check_updatable, find, new_id, operation, store_new};
 use crate::text::StoredText;
 use crate::{TRANSFORM_FAILED, describe, import, invalid};
@@ -88,7 +87,7 @@ pub(crate) async fn create_change_set(
         store_new(cx, &stack, "User Initiated").await?;
     }
     let mut plan = cx.plan();
-    plan.write(new(&document, &change_set))?;
+    plan.write(NewDocument::new(&document, &change_set))?;
     cx.commit(plan).await?;
     Ok(CreateChangeSetOutput {
         id: Some(id),

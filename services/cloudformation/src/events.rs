@@ -1,10 +1,9 @@
 //! The events of stacks, and stacks that were deleted.
 
-use hearth_kit::{Context, Error, StoredDocument, page, timestamp, transact};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, page, timestamp, transact};
 
 use crate::documents::{ChangeSet, DeletedStack, Event, Resource, Stack};
 use crate::model::{DescribeStackEventsInput, DescribeStackEventsOutput, StackEvent};
-use crate::run::new;
 use crate::stacks::find;
 use crate::text::StoredText;
 
@@ -82,9 +81,12 @@ pub(crate) async fn archive_deleted_stack(
         end(&mut found.value);
         found.value.operation = None;
         if let Some((name, event)) = &event {
-            plan.write(new(name, event))?;
+            plan.write(NewDocument::new(name, event))?;
         }
-        plan.write(new(&unique, &DeletedStack(found.value.clone())))?;
+        plan.write(NewDocument::new(
+            &unique,
+            &DeletedStack(found.value.clone()),
+        ))?;
         plan.delete(&found);
     })
 }

@@ -4,12 +4,12 @@
 use std::sync::atomic::Ordering;
 
 use hearth_kit::cloudformation::ResourceType;
-use hearth_kit::{CallError, Context, Error};
+use hearth_kit::{CallError, Context, Error, NewDocument};
 use serde_json::{Map, Value};
 
 use crate::documents::{Event, PhysicalResource, Resource};
 use crate::functions::text;
-use crate::run::{OperationRun, PendingChange, new};
+use crate::run::{OperationRun, PendingChange};
 use crate::steps::ResourceAction;
 use crate::{events, notices, ownership};
 
@@ -205,8 +205,8 @@ impl OperationRun<'_> {
         let document = format!("{}/{name}", self.stack.unique());
         let event = self.build_event(name, resource, status, reason);
         let mut plan = self.cx.plan();
-        plan.write(new(&document, resource))?;
-        plan.write(new(&self.event_name(), &event))?;
+        plan.write(NewDocument::new(&document, resource))?;
+        plan.write(NewDocument::new(&self.event_name(), &event))?;
         self.cx.commit(plan).await?;
         notices::publish_event(self.cx, self.stack, &event).await;
         self.resources().insert(name.to_owned(), resource.clone());
@@ -252,7 +252,10 @@ impl OperationRun<'_> {
         resource: Resource,
     ) -> Result<(), Error> {
         let mut plan = self.cx.plan();
-        plan.write(new(&format!("{}/{name}", self.stack.unique()), &resource))?;
+        plan.write(NewDocument::new(
+            &format!("{}/{name}", self.stack.unique()),
+            &resource,
+        ))?;
         self.cx.commit(plan).await?;
         self.resources().insert(name.to_owned(), resource);
         Ok(())
@@ -268,7 +271,7 @@ impl OperationRun<'_> {
     ) -> Result<(), Error> {
         let event = self.build_event(name, resource, status, reason);
         let mut plan = self.cx.plan();
-        plan.write(new(&self.event_name(), &event))?;
+        plan.write(NewDocument::new(&self.event_name(), &event))?;
         self.cx.commit(plan).await?;
         notices::publish_event(self.cx, self.stack, &event).await;
         Ok(())

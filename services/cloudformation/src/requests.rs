@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 pub use hearth_kit::cloudformation::{ResourceState, Schema};
-use hearth_kit::{CallError, Context, Error, StoredDocument as Document, page};
+use hearth_kit::{CallError, Context, Error, NewDocument, StoredDocument as Document, page};
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -16,7 +16,7 @@ use crate::documents::{
 };
 use crate::import::importable;
 use crate::record::split_reason;
-use crate::run::{OperationRun, new};
+use crate::run::OperationRun;
 use crate::stacks::{check_role, operation};
 use crate::steps::OperationPhase;
 use crate::text::StoredText;
@@ -192,7 +192,7 @@ pub async fn begin(
             }),
             ..Resource::default()
         };
-        plan.write(new(&format!("{unique}/{noun}"), &resource))?;
+        plan.write(NewDocument::new(&format!("{unique}/{noun}"), &resource))?;
         if action == OperationKind::Update {
             stack.current = template(cx, kind, noun, before, &unique).await?;
         }
@@ -203,7 +203,7 @@ pub async fn begin(
     }
     crate::steps::in_progress_status(&running, OperationPhase::Bring).clone_into(&mut stack.status);
     stack.operation = Some(running);
-    plan.create(new(&stack.name, &stack))?;
+    plan.create(NewDocument::new(&stack.name, &stack))?;
     if cx.commit(plan).await? {
         Ok(shown(&stack))
     } else {

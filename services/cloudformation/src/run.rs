@@ -12,7 +12,7 @@ use hearth_core::Backoff;
 use hearth_kit::cloudformation::{
     ResourceFuture, ResourceJob, ResourceType, StackInfo, reconcile_tags,
 };
-use hearth_kit::{CallError, Context, Error, NewDocument};
+use hearth_kit::{CallError, Context, Error};
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Map, Value};
 
@@ -321,6 +321,7 @@ impl OperationRun<'_> {
             &mut change.resource.physical,
             &desired,
         ) {
+            // Harmless: the error becomes the result below.
             (_, _, Err(_)) => {}
             // Mark the changed properties as unknown, because once the update starts, the service
             // may have either the old or the new values.
@@ -457,12 +458,6 @@ impl OperationRun<'_> {
     pub(crate) fn status(&self, phase: OperationPhase) -> &'static str {
         in_progress_status(self.operation, phase)
     }
-}
-
-/// Builds a document without tags.
-pub(crate) fn new<'a, T>(name: &'a str, value: &'a T) -> NewDocument<'a, T> {
-    static NO_TAGS: BTreeMap<String, String> = BTreeMap::new();
-    NewDocument::new(name, value).with_tags(&NO_TAGS)
 }
 
 pub(crate) fn reason(error: ResolveError) -> String {

@@ -14,7 +14,6 @@ use crate::model::{
     UpdateTerminationProtectionOutput, codes,
 };
 use crate::names::check_stack;
-use crate::run::new;
 use crate::steps::{OperationPhase, in_progress_status};
 use crate::work::{check_idle, event};
 use crate::{events, exports, invalid, preview};
@@ -187,7 +186,7 @@ pub(crate) async fn store_new(cx: &Context, stack: &Stack, reason: &str) -> Resu
     let mut plan = cx.plan();
     let text = format!("Limit for stack has been exceeded ({STACKS_MAX}).");
     plan.require_fewer_than::<Stack>("", STACKS_MAX, Error::new(codes::LIMIT_EXCEEDED, text));
-    plan.create(new(&stack.name, stack))?;
+    plan.create(NewDocument::new(&stack.name, stack))?;
     let token = stack
         .operation
         .as_ref()
@@ -348,7 +347,10 @@ pub(crate) async fn begin(
             Some("User Initiated".to_owned()),
             operation.token.clone(),
         );
-        plan.write(new(&events::document(stack.unique(), number), &event))?;
+        plan.write(NewDocument::new(
+            &events::document(stack.unique(), number),
+            &event,
+        ))?;
     })
 }
 

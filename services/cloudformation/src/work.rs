@@ -12,13 +12,13 @@ use futures::future::{Either, select};
 use futures::stream::FuturesUnordered;
 use hearth_core::ids::AccountId;
 use hearth_kit::cloudformation::StackInfo;
-use hearth_kit::{BackgroundTaskFuture, Context, Error, StoredDocument};
+use hearth_kit::{BackgroundTaskFuture, Context, Error, NewDocument, StoredDocument};
 use parking_lot::Mutex;
 
 use crate::access::PRINCIPAL;
 use crate::documents::{ChangeSet, Event, OperationKind, Output, Resource, Stack, StackDefinition};
 use crate::record::truncate_reason;
-use crate::run::{Failures, OperationRun, new};
+use crate::run::{Failures, OperationRun};
 use crate::steps::{OperationOutcome, OperationPhase, final_status};
 use crate::template::Template;
 use crate::text::StoredText;
@@ -76,6 +76,9 @@ pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
                 let owned = cx.in_account(&key.0);
                 if claim_operation(&owned, &key.1, &operation.owner, operation.heartbeat, &me)
                     .await
+                    .inspect_err(
+                        |error| tracing::info!(%error, "a stack operation was not claimed"),
+                    )
                     .unwrap_or(false)
                 {
                     taken.insert(key.clone());
@@ -124,8 +127,15 @@ async fn carry_out(owner: Context, key: StackKey, me: String) -> StackKey {
         );
         match select(steps, beats).await {
             Either::Left((Ok(()), _)) | Either::Right(_) => return key,
-            // The controllers do not respond. The next attempt resumes from the stored state.
-            Either::Left((Err(_), _)) => owner.platform.wait(Duration::from_secs(1)).await,
+            // The next attempt resumes from the stored state.
+            Either::Left((Err(error), _)) => {
+                tracing::info!(
+                    stack = name,
+                    error = error.log_text(),
+                    "a stack operation was interrupted"
+                );
+                owner.platform.wait(Duration::from_secs(1)).await;
+            }
         }
     }
     key
@@ -390,7 +400,7 @@ async fn change(
             run.operation.token.clone(),
         );
         let mut plan = owner.plan();
-        plan.write(new(&run.event_name(), &event))?;
+        plan.write(NewDocument::new(&run.event_name(), &event))?;
         owner.commit(plan).await?;
         notices::publish_event(owner, run.stack, &event).await;
     }

@@ -126,9 +126,8 @@ pub(crate) async fn delete_resource_server(
 ) -> Result<(), Error> {
     let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let name = home.name(&input.identifier);
-    transact!(cx, |plan| {
-        plan.delete(&cx.get::<ResourceServer>(&name).await?.ok_or_else(missing)?);
-    })
+    let deleted = cx.delete::<ResourceServer>(&name).await?;
+    deleted.map(drop).ok_or_else(missing)
 }
 
 pub(crate) async fn list_resource_servers(

@@ -3,7 +3,7 @@
 use hearth_core::store::DocumentType;
 use hearth_kit::{
     Context, Error, NewDocument, StoredDocument, TagError, TagRequest, TagRules, Tags, page,
-    timestamp, transact,
+    timestamp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -152,12 +152,8 @@ pub(crate) async fn delete(
     input: DeleteRepositoryRequest,
 ) -> Result<DeleteRepositoryResponse, Error> {
     let name = input.repository_name;
-    let found = transact!(cx, |plan| {
-        let found = cx.get::<StoredRepository>(&name).await?;
-        let found = found.ok_or_else(|| not_found(cx, &name))?;
-        plan.delete(&found);
-        found
-    })?;
+    let found = cx.delete::<StoredRepository>(&name).await?;
+    let found = found.ok_or_else(|| not_found(cx, &name))?;
     Ok(DeleteRepositoryResponse {
         repository: Some(show(cx, &found)),
     })

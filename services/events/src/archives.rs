@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hearth_core::store::{JsonBody, Key};
 use hearth_kit::messages::{MessageOptions, OutgoingMessage, Target};
 use hearth_kit::pattern::Pattern;
-use hearth_kit::{Context, Error, NewDocument, StoredDocument, pattern, timestamp, transact};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, pattern, timestamp};
 
 use crate::documents::Archive;
 use crate::model::{
@@ -229,12 +229,8 @@ pub(crate) async fn delete_archive(
     input: DeleteArchiveRequest,
 ) -> Result<DeleteArchiveResponse, Error> {
     let name = input.archive_name;
-    let found = transact!(cx, |plan| {
-        let found = cx.get::<Archive>(&name).await?;
-        let found = found.ok_or_else(|| missing(&name))?;
-        plan.delete(&found);
-        found
-    })?;
+    let found = cx.delete::<Archive>(&name).await?;
+    let found = found.ok_or_else(|| missing(&name))?;
     // If the purge fails, the remaining events expire at the end of their retention period.
     let purged = cx.platform.messages().purge(&queue(cx, &found.value)).await;
     purged.map_err(log_failure)?;

@@ -455,12 +455,8 @@ pub(crate) async fn delete_connection(
     input: DeleteConnectionRequest,
 ) -> Result<DeleteConnectionResponse, Error> {
     let name = input.name;
-    let found = transact!(cx, |plan| {
-        let found = cx.get::<Connection>(&name).await?;
-        let found = found.ok_or_else(|| missing("delete", &name))?;
-        plan.delete(&found);
-        found
-    })?;
+    let found = cx.delete::<Connection>(&name).await?;
+    let found = found.ok_or_else(|| missing("delete", &name))?;
     delete_connection_secret(cx, &found.value).await;
     Ok(DeleteConnectionResponse {
         connection_arn: Some(arn(cx, &found)),

@@ -1,6 +1,6 @@
 //! API destinations: HTTP endpoints that events are sent to.
 
-use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, transact};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp};
 
 use crate::documents::{Connection, Destination};
 use crate::model::{
@@ -192,9 +192,7 @@ pub(crate) async fn delete_api_destination(
     input: DeleteApiDestinationRequest,
 ) -> Result<DeleteApiDestinationResponse, Error> {
     let name = input.name;
-    transact!(cx, |plan| {
-        let found = cx.get::<Destination>(&name).await?;
-        plan.delete(&found.ok_or_else(|| missing("delete", &name))?);
-    })?;
+    let deleted = cx.delete::<Destination>(&name).await?;
+    deleted.ok_or_else(|| missing("delete", &name))?;
     Ok(DeleteApiDestinationResponse {})
 }

@@ -133,10 +133,8 @@ pub(crate) async fn update_alias(cx: &Context, input: UpdateAliasRequest) -> Res
 pub(crate) async fn delete_alias(cx: &Context, input: DeleteAliasRequest) -> Result<(), Error> {
     let name = input.alias_name;
     check_name(&name)?;
-    transact!(cx, |plan| {
-        let found = cx.get::<Alias>(&name).await?;
-        plan.delete(&found.ok_or_else(|| missing(cx, &name))?);
-    })
+    let deleted = cx.delete::<Alias>(&name).await?;
+    deleted.map(drop).ok_or_else(|| missing(cx, &name))
 }
 
 pub(crate) async fn list_aliases(

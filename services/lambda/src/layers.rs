@@ -1,7 +1,6 @@
 //! Layers: Publish, Get, List and Delete. The permissions of other accounts are in
 //! [`super::layer_policy`].
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -14,7 +13,7 @@ use hearth_core::ids::{IdError, UnixMs};
 use hearth_core::layer::{
     self, Layer, LayerArn, LayerDescription, LayerFilter, LayerName, LayerPolicy, LayerVersion,
 };
-use hearth_kit::{Caller, Context, NewDocument, StoredDocument, too_many_writers};
+use hearth_kit::{Caller, Context, NewDocument, StoredDocument, transact};
 
 use super::code_source::{ArchiveMembers, ArchiveSource};
 use super::errors::{api_error, from_kit_error};
@@ -56,8 +55,7 @@ pub(super) async fn publish(
 
 /// Stores a version under the layer's next version number.
 async fn store(cx: &Context, mut new: LayerVersion) -> Result<LayerVersion, ApiError> {
-    let tags = BTreeMap::new();
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let known = find::<Layer>(cx, new.name.as_str()).await?;
         new.version = known.as_ref().map_or(0, |known| known.value.last_version) + 1;
         let last_version = new.version;
@@ -66,21 +64,17 @@ async fn store(cx: &Context, mut new: LayerVersion) -> Result<LayerVersion, ApiE
                 value: Layer { last_version },
                 ..known
             }),
-            None => plan.create(
-                NewDocument::new(new.name.as_str(), &Layer { last_version }).with_tags(&tags),
-            ),
+            None => plan.create(NewDocument::new(new.name.as_str(), &Layer { last_version })),
         };
         counted.map_err(from_kit_error)?;
-        let written = plan.create(
-            NewDocument::new(&LayerVersion::document_name(&new.name, new.version), &new)
-                .with_tags(&tags),
-        );
+        let written = plan.create(NewDocument::new(
+            &LayerVersion::document_name(&new.name, new.version),
+            &new,
+        ));
         written.map_err(from_kit_error)?;
-        if resources::commit(cx, plan).await? {
-            return Ok(new);
-        }
-    }
-    Err(from_kit_error(too_many_writers()))
+    })
+    .map_err(from_kit_error)?;
+    Ok(new)
 }
 
 pub(super) async fn get(

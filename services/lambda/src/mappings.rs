@@ -9,7 +9,7 @@ use hearth_core::ids::UnixMs;
 use hearth_core::name::{FunctionName, FunctionRef, Qualifier, function_arn};
 use hearth_kit::{
     Context, DocumentType, InputWithMembers, NewDocument, StoredDocument, TransactionBuilder,
-    too_many_writers,
+    transact,
 };
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -110,16 +110,14 @@ pub(super) async fn create(
     check_failures(cx, &name, &members.members).await?;
     let mapping = Mapping::new(&cx.uuid(), &name, &members, UnixMs(cx.platform.unix_ms()));
     let mapping = mapping.map_err(api_error)?;
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         record_newest(cx, &mapping, &mut plan).await?;
         check_others(cx, &mapping).await?;
         let new = NewDocument::new(&mapping.id, &mapping).with_tags(&tags);
         plan.create(new).map_err(from_kit_error)?;
-        if resources::commit(cx, plan).await? {
-            return Ok(document(cx, &mapping));
-        }
-    }
-    Err(from_kit_error(too_many_writers()))
+    })
+    .map_err(from_kit_error)?;
+    Ok(document(cx, &mapping))
 }
 
 /// Records a mapping as its function's newest.
@@ -207,7 +205,7 @@ pub(super) async fn delete(
     input: DeleteEventSourceMappingRequest,
 ) -> Result<EventSourceMappingConfiguration, ApiError> {
     let id = input.uuid;
-    for mut plan in cx.attempts() {
+    let (found, now) = transact!(cx, |plan| {
         let found = find::<Mapping>(cx, &id).await?.ok_or_else(not_found)?;
         let now = UnixMs(cx.platform.unix_ms());
         let settled = found.value.check_settled("delete", now);
@@ -217,21 +215,20 @@ pub(super) async fn delete(
         if let Some(newest) = newest.filter(|newest| newest.value.id == id) {
             plan.delete(&newest);
         }
-        if resources::commit(cx, plan).await? {
-            if let Err(error) = delete_positions(cx, &id).await {
-                // Only warn, because leftover positions are harmless: nothing reads them after the
-                // mapping is deleted.
-                warn!(%error, id, "positions of a deleted event source mapping are left");
-            }
-            let deleted = Mapping {
-                last_step: Some(MappingTransition::Deleting),
-                last_modified: now,
-                ..found.value
-            };
-            return Ok(document(cx, &deleted));
-        }
+        (found, now)
+    })
+    .map_err(from_kit_error)?;
+    if let Err(error) = delete_positions(cx, &id).await {
+        // Only warn, because leftover positions are harmless: nothing reads them after the
+        // mapping is deleted.
+        warn!(%error, id, "positions of a deleted event source mapping are left");
     }
-    Err(from_kit_error(too_many_writers()))
+    let deleted = Mapping {
+        last_step: Some(MappingTransition::Deleting),
+        last_modified: now,
+        ..found.value
+    };
+    Ok(document(cx, &deleted))
 }
 
 /// Deletes the positions of a mapping in its stream.

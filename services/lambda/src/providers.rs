@@ -15,6 +15,7 @@ use hearth_core::provider::{
 };
 use hearth_kit::{
     Context, InputWithMembers, NewDocument, StoredDocument, TransactionBuilder, too_many_writers,
+    transact,
 };
 
 use super::errors::{api_error, from_kit_error};
@@ -134,6 +135,7 @@ async fn place_functions(
         .await;
     match reply.map_err(api_error)? {
         ControlReply::Done => Ok(true),
+        // Harmless: the error is a write conflict, after which the caller retries.
         ControlReply::Transacted(Err(_)) => Ok(false),
         other => Err(unexpected(&other)),
     }
@@ -182,7 +184,7 @@ pub(super) async fn delete(
     let name = name(cx, &request)?;
     let account = cx.account();
     let arn = provider_arn(&cx.region, account, &name);
-    for mut plan in cx.attempts() {
+    let found = transact!(cx, |plan| {
         let found = provider(cx, &name).await;
         let found = found.map_err(|error| with_requested_name(error, &request))?;
         let (users, _) = resources::dependents(cx, account, &arn, None, usize::MAX).await?;
@@ -191,13 +193,12 @@ pub(super) async fn delete(
         }
         plan.delete(&found);
         plan.unused(&arn);
-        if resources::commit(cx, plan).await? {
-            return Ok(DeleteCapacityProviderResponse {
-                capacity_provider: Some(document(cx, &found.value, "Deleting")),
-            });
-        }
-    }
-    Err(from_kit_error(too_many_writers()))
+        found
+    })
+    .map_err(from_kit_error)?;
+    Ok(DeleteCapacityProviderResponse {
+        capacity_provider: Some(document(cx, &found.value, "Deleting")),
+    })
 }
 
 /// AWS's message for a provider that function versions still use.

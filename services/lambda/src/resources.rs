@@ -14,7 +14,7 @@ use hearth_core::provider::CapacityProvider;
 use hearth_core::signing::SigningConfig;
 use hearth_kit::{
     Context, DocumentType, NewDocument, StoredDocument, TagChange, TagError, TagRequest, TagRules,
-    Tags, TransactionBuilder, too_many_writers,
+    Tags, TransactionBuilder, transact,
 };
 use serde_json::{Map, Value};
 
@@ -71,15 +71,13 @@ pub(super) async fn change<T: DocumentType + Sync>(
     missing: impl Fn() -> ApiError + Send,
     mut change: impl FnMut(&mut StoredDocument<T>) -> Result<(), ApiError> + Send,
 ) -> Result<StoredDocument<T>, ApiError> {
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let mut found = find(cx, name).await?.ok_or_else(&missing)?;
         change(&mut found)?;
         plan.replace(&found).map_err(from_kit_error)?;
-        if commit(cx, plan).await? {
-            return Ok(found);
-        }
-    }
-    Err(from_kit_error(too_many_writers()))
+        found
+    })
+    .map_err(from_kit_error)
 }
 
 /// Combines a request that changes a function with the checks and writes of a document transaction,

@@ -7,7 +7,7 @@ use hearth_core::function::{CodeRef, Function, PackageType};
 use hearth_core::ids::{UnixMs, Version};
 use hearth_core::name::{FunctionRef, function_arn};
 use hearth_core::signing::{SigningConfig, SigningFields, signing_arn, signing_not_found};
-use hearth_kit::{Context, StoredDocument, TransactionBuilder, too_many_writers};
+use hearth_kit::{Context, StoredDocument, TransactionBuilder, transact};
 
 use super::errors::{api_error, from_kit_error};
 use super::resources::{self, NamedResource, find};
@@ -84,7 +84,7 @@ pub(super) async fn delete(
 ) -> Result<(), ApiError> {
     let arn = input.code_signing_config_arn;
     let account = cx.account();
-    for mut plan in cx.attempts() {
+    transact!(cx, |plan| {
         let found = config(cx, &arn).await?;
         let own = signing_arn(&cx.region, account, &found.value.id);
         let (users, _) = resources::dependents(cx, account, &own, None, 1).await?;
@@ -98,11 +98,8 @@ pub(super) async fn delete(
         }
         plan.delete(&found);
         plan.unused(&own);
-        if resources::commit(cx, plan).await? {
-            return Ok(());
-        }
-    }
-    Err(from_kit_error(too_many_writers()))
+    })
+    .map_err(from_kit_error)
 }
 
 pub(super) async fn list(

@@ -2,7 +2,7 @@
 
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::store::DocumentType;
-use hearth_kit::{Context, NewDocument, StoredDocument, page, too_many_writers, transact};
+use hearth_kit::{Context, NewDocument, StoredDocument, page, too_many_writers};
 use serde::{Deserialize, Serialize};
 
 use super::errors::invalid;
@@ -146,10 +146,8 @@ pub(super) async fn delete(
     input: DeleteQueryDefinitionRequest,
 ) -> Result<DeleteQueryDefinitionResponse, ApiError> {
     let id = input.query_definition_id;
-    transact!(cx, |plan| {
-        let found = cx.get::<SavedQuery>(&id).await?.ok_or_else(missing)?;
-        plan.delete(&found);
-    })?;
+    let deleted = cx.delete::<SavedQuery>(&id).await?;
+    deleted.ok_or_else(missing)?;
     Ok(DeleteQueryDefinitionResponse {
         success: Some(true),
     })

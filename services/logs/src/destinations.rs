@@ -130,10 +130,8 @@ pub(super) async fn describe(
 
 pub(super) async fn delete(cx: &Context, input: DeleteDestinationRequest) -> Result<(), ApiError> {
     let name = input.destination_name;
-    transact!(cx, |plan| {
-        let found = cx.get::<Destination>(&name).await?.ok_or_else(missing)?;
-        plan.delete(&found);
-    })
+    let deleted = cx.delete::<Destination>(&name).await?;
+    deleted.map(drop).ok_or_else(missing)
 }
 
 /// Looks up the destination that a subscription target names. Returns the context of the account

@@ -160,13 +160,10 @@ pub(super) async fn delete(cx: &Context, input: DeleteMetricFilterRequest) -> Re
     let group = settings::group(cx, name).await?;
     group.check(cx).await?;
     let document = format!("{}:{}", group.name, input.filter_name);
-    transact!(cx, |plan| {
-        let found = cx.get::<MetricFilter>(&document).await?;
-        let found = found.ok_or_else(|| {
-            let text = "The specified metric filter does not exist.";
-            ApiError::new(codes::RESOURCE_NOT_FOUND, text)
-        })?;
-        plan.delete(&found);
+    let deleted = cx.delete::<MetricFilter>(&document).await?;
+    deleted.map(drop).ok_or_else(|| {
+        let text = "The specified metric filter does not exist.";
+        ApiError::new(codes::RESOURCE_NOT_FOUND, text)
     })
 }
 

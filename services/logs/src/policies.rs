@@ -112,13 +112,10 @@ pub(super) async fn delete(
     input: DeleteResourcePolicyRequest,
 ) -> Result<(), ApiError> {
     let name = input.policy_name.unwrap_or_default();
-    transact!(cx, |plan| {
-        let found = cx.get::<Policy>(&name).await?;
-        let found = found.ok_or_else(|| {
-            let text = format!("Policy with name [{name}] does not exist");
-            ApiError::new(codes::RESOURCE_NOT_FOUND, text)
-        })?;
-        plan.delete(&found);
+    let deleted = cx.delete::<Policy>(&name).await?;
+    deleted.map(drop).ok_or_else(|| {
+        let text = format!("Policy with name [{name}] does not exist");
+        ApiError::new(codes::RESOURCE_NOT_FOUND, text)
     })
 }
 

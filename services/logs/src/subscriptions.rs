@@ -251,12 +251,9 @@ pub(super) async fn delete(
     let group = settings::group(cx, name).await?;
     group.check(cx).await?;
     let document = format!("{}:{}", group.name, input.filter_name);
-    transact!(cx, |plan| {
-        let found = cx.get::<Subscription>(&document).await?;
-        let found = found.ok_or_else(|| {
-            let text = "The specified subscription filter does not exist.";
-            ApiError::new(codes::RESOURCE_NOT_FOUND, text)
-        })?;
-        plan.delete(&found);
+    let deleted = cx.delete::<Subscription>(&document).await?;
+    deleted.map(drop).ok_or_else(|| {
+        let text = "The specified subscription filter does not exist.";
+        ApiError::new(codes::RESOURCE_NOT_FOUND, text)
     })
 }

@@ -78,15 +78,6 @@ impl CreationRequest {
     }
 }
 
-fn document<'a, T>(name: &'a str, value: &'a T) -> NewDocument<'a, T> {
-    NewDocument {
-        name,
-        value,
-        tags: const { &Tags::new() },
-        secret: None,
-    }
-}
-
 pub(crate) async fn create_account(
     cx: &Context,
     input: CreateAccountRequest,
@@ -112,7 +103,7 @@ pub(crate) async fn create_account(
     }
     let id = format!("car-{}", cx.uuid().replace('-', ""));
     let mut plan = cx.plan();
-    plan.write(document(&id, &request))?;
+    plan.write(NewDocument::new(&id, &request))?;
     cx.commit(plan).await?;
     Ok(CreateAccountResponse {
         create_account_status: Some(request.status(id)),
@@ -164,7 +155,7 @@ async fn add_claim(
 ) -> Result<bool, Error> {
     let name = name.to_lowercase();
     let Some(earlier) = cx.get::<Claim>(&name).await? else {
-        plan.create(document(&name, claim))?;
+        plan.create(NewDocument::new(&name, claim))?;
         return Ok(true);
     };
     let holder = cx.in_account(&earlier.value.account);
@@ -173,7 +164,7 @@ async fn add_claim(
         None => earlier.value.at_ms + CLAIM_MS < claim.at_ms,
     };
     plan.unchanged(&earlier);
-    plan.write(document(&name, claim))?;
+    plan.write(NewDocument::new(&name, claim))?;
     Ok(is_free)
 }
 
@@ -223,11 +214,8 @@ async fn write_account(
         },
     };
     let mut plan = cx.plan();
-    plan.create(NewDocument {
-        tags,
-        ..document(AccountRecord::NAME, &record)
-    })?;
-    plan.create(document(&role.key().document(), &role))?;
+    plan.create(NewDocument::new(AccountRecord::NAME, &record).with_tags(tags))?;
+    plan.create(NewDocument::new(&role.key().document(), &role))?;
     cx.commit(plan)
         .await?
         .then_some(())

@@ -125,7 +125,7 @@ pub(crate) async fn delete_schedule_group(
     let group = find(cx, &name).await?;
     let prefix = format!("{name}/");
     loop {
-        let mut plan = cx.attempts().next().ok_or_else(too_many_writers)?;
+        let mut plan = cx.plan();
         let (found, _) = cx.scan::<Schedule>(&prefix, None, DELETED).await?;
         if found.is_empty() {
             let text = format!("Schedule group {name} gets new schedules.");

@@ -217,10 +217,8 @@ pub(crate) async fn delete_schedule(
     input: DeleteScheduleInput,
 ) -> Result<DeleteScheduleOutput, Error> {
     let name = document(input.group_name, input.name);
-    transact!(cx, |plan| {
-        let found = cx.get::<Schedule>(&name).await?;
-        plan.delete(&found.ok_or_else(|| missing(&name))?);
-    })?;
+    let deleted = cx.delete::<Schedule>(&name).await?;
+    deleted.ok_or_else(|| missing(&name))?;
     Ok(DeleteScheduleOutput::default())
 }
 

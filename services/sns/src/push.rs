@@ -187,7 +187,7 @@ pub(crate) async fn delete_application(
     let name = document(cx, APP, &input.platform_application_arn)?;
     let prefix = format!("{name}/");
     loop {
-        let mut plan = cx.attempts().next().ok_or_else(too_many_writers)?;
+        let mut plan = cx.plan();
         let (found, _) = cx.scan::<Device>(&prefix, None, DELETED).await?;
         for one in &found {
             plan.remove::<Device>(&one.name);
@@ -344,7 +344,7 @@ pub(crate) async fn device_rejection(cx: &Context, name: &str) -> Result<Error, 
 
 pub(crate) async fn delete_endpoint(cx: &Context, input: DeleteEndpointInput) -> Result<(), Error> {
     let name = document(cx, DEVICE, &input.endpoint_arn)?;
-    let mut plan = cx.attempts().next().ok_or_else(too_many_writers)?;
+    let mut plan = cx.plan();
     plan.remove::<Device>(name);
     cx.commit(plan).await.map(drop)
 }

@@ -1,8 +1,7 @@
 //! Topics: their lifecycle and their attributes.
 
 use hearth_kit::{
-    Context, Error, NewDocument, StoredDocument, TagError, TagRequest, TagRules, Tags,
-    too_many_writers, transact,
+    Context, Error, NewDocument, StoredDocument, TagError, TagRequest, TagRules, Tags, transact,
 };
 
 use crate::arn::{self, TopicArn};
@@ -115,7 +114,7 @@ pub(crate) async fn delete_topic(cx: &Context, input: DeleteTopicInput) -> Resul
     let prefix = format!("{}/", arn.name);
     // The subscriptions are deleted first, so a recreated topic never has old ones.
     loop {
-        let mut plan = cx.attempts().next().ok_or_else(too_many_writers)?;
+        let mut plan = cx.plan();
         let (found, _) = cx.scan::<Subscription>(&prefix, None, DELETED).await?;
         if found.is_empty() {
             break;

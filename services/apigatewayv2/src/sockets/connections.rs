@@ -154,9 +154,7 @@ pub(super) async fn open(cx: &Context, connection: &Connection, client: Sender<M
         gateway: cx.platform.address(),
         connected_ms: connection.connected_ms,
     };
-    let Some(mut plan) = cx.attempts().next() else {
-        return false;
-    };
+    let mut plan = cx.plan();
     let written = plan.write(NewDocument::new(&connection.document(), &location));
     let is_known = written.is_ok() && cx.commit(plan).await.is_ok();
     if !is_known {
@@ -175,10 +173,9 @@ pub(super) async fn close(cx: &Context, connection: &Connection) {
 
 // Harmless: a later request or the periodic task removes a leftover document.
 async fn forget(cx: &Context, document: &str) {
-    if let Some(mut plan) = cx.attempts().next() {
-        plan.remove::<ConnectionLocation>(document);
-        let _ = cx.commit(plan).await;
-    }
+    let mut plan = cx.plan();
+    plan.remove::<ConnectionLocation>(document);
+    let _ = cx.commit(plan).await;
 }
 
 /// Removes the connections of gateways that exited without deregistering them.
@@ -193,7 +190,8 @@ pub(crate) fn remove_stale_connections(cx: &Context) -> PeriodicTaskFuture<'_> {
             }
         })
         .await?;
-        if let Some(mut plan) = cx.attempts().next().filter(|_| !old.is_empty()) {
+        if !old.is_empty() {
+            let mut plan = cx.plan();
             old.iter()
                 .for_each(|name| plan.remove::<ConnectionLocation>(name));
             cx.commit(plan).await?;
