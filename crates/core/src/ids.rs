@@ -238,6 +238,11 @@ pub fn timestamp(unix_ms: u64) -> String {
         .unwrap_or_default()
 }
 
+/// Returns a [`timestamp`] without its milliseconds: `2026-12-22T20:15:00Z`.
+pub fn timestamp_in_seconds(unix_ms: u64) -> String {
+    timestamp(unix_ms - unix_ms % 1_000).replace(".000Z", "Z")
+}
+
 impl MonotonicMs {
     /// Returns the milliseconds from `earlier` to `self`, or zero when `earlier` is later.
     pub fn since(self, earlier: Self) -> u64 {

@@ -10,12 +10,11 @@ use hearth_core::Arn;
 use hearth_core::account::ORGANIZATION_ID;
 use hearth_core::error::{Error, ErrorCode};
 use hearth_core::iam::{IamKey, SessionAttributes, WebIdentityClaims};
+use hearth_core::ids::timestamp_in_seconds;
 use hearth_core::policy::{
     AccessDecision, Effect, FEDERATED_PROVIDER, KNOWN, Policies, Policy, PolicySource,
     RESOURCE_TAGS, Request,
 };
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::{Caller, Directory, DirectoryEntry, Identity, RequestSource, Tags};
 
@@ -325,7 +324,7 @@ impl ConditionContext {
     /// region and its time.
     pub fn for_any_request(source: Option<RequestSource>, region: &str, unix_ms: u64) -> Self {
         let mut condition_keys = Self::default();
-        condition_keys.add("aws:currenttime", date(unix_ms));
+        condition_keys.add("aws:currenttime", timestamp_in_seconds(unix_ms));
         condition_keys.add("aws:epochtime", (unix_ms / 1_000).to_string());
         // The cluster's own work crosses no network, so it counts as secure.
         let tls_version = source.map_or(Some("1.3"), |source| source.tls_version);
@@ -375,7 +374,7 @@ impl ConditionContext {
         }
         // An issue time of 0 means that the session token does not record when it was issued.
         if let Some(issued_ms) = caller.issued_ms.filter(|at_ms| *at_ms > 0) {
-            condition_keys.add("aws:tokenissuetime", date(issued_ms));
+            condition_keys.add("aws:tokenissuetime", timestamp_in_seconds(issued_ms));
         }
         let none = SessionAttributes::default();
         let (kind, session) = match &caller.identity {
@@ -459,15 +458,6 @@ impl ConditionContext {
     pub fn context(&self) -> Vec<(&str, &str)> {
         self.iter().collect()
     }
-}
-
-/// Formats a timestamp for the date operators of policy conditions.
-fn date(unix_ms: u64) -> String {
-    let seconds = i64::try_from(unix_ms / 1_000).ok();
-    let time = seconds.and_then(|at| OffsetDateTime::from_unix_timestamp(at).ok());
-    // Harmless: the time is from the clock or from a signed session, so it can be formatted.
-    let text = time.and_then(|time| time.format(&Rfc3339).ok());
-    text.unwrap_or_default()
 }
 
 #[cfg(test)]

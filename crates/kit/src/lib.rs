@@ -71,6 +71,7 @@ pub mod testing;
 mod tests;
 pub mod timers;
 mod usage;
+pub mod uuid;
 
 pub use authorization::{
     AuthorizeFn, AuthorizeFuture, ReadResourceTagsFn, ResourceArnsFn, TagsFuture,

@@ -1,10 +1,9 @@
 //! Responses and errors for handlers that work with AWS's member names.
 
 use hearth_aws_protocol::wire::SerializedOutput;
+use hearth_core::ids::timestamp_in_seconds;
 use hearth_kit::Error;
 use serde_json::{Map, Value};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::documents::MemberMap;
 use crate::model::codes;
@@ -45,10 +44,7 @@ pub(crate) fn list(
 
 /// Formats a time for this API: `2026-12-22T10:00:00Z`.
 pub(crate) fn format_timestamp(unix_ms: u64) -> Value {
-    let seconds = i64::try_from(unix_ms / 1_000).unwrap_or(i64::MAX);
-    let time = OffsetDateTime::from_unix_timestamp(seconds).ok();
-    // Harmless: stored times are from the clock, so they are in the range of a date.
-    time.and_then(|time| time.format(&Rfc3339).ok()).into()
+    timestamp_in_seconds(unix_ms).into()
 }
 
 pub(crate) fn bad_request(text: impl Into<String>) -> Error {

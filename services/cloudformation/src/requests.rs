@@ -5,9 +5,8 @@
 use std::collections::BTreeMap;
 
 pub use hearth_kit::cloudformation::{ResourceState, Schema};
-use hearth_kit::{CallError, Context, Error, NewDocument, StoredDocument as Document, page};
+use hearth_kit::{CallError, Context, Error, NewDocument, StoredDocument as Document, page, uuid};
 use serde_json::{Map, Value, json};
-use sha2::{Digest as _, Sha256};
 
 use crate::definition::{DefinitionInput, prepare};
 use crate::documents::{
@@ -147,9 +146,9 @@ pub async fn begin(
     role: Option<String>,
     token: Option<String>,
 ) -> Result<RequestProgress, RequestRejection> {
-    let digest = digest(&format!("{kind} {change:?}"));
+    let digest = uuid::from_text(&format!("{kind} {change:?}"));
     let unique = match &token {
-        Some(token) => self::digest(&format!("{} {token}", cx.account())),
+        Some(token) => uuid::from_text(&format!("{} {token}", cx.account())),
         None => cx.uuid(),
     };
     let (action, found, properties) = match change {
@@ -233,19 +232,6 @@ fn new_stack(
         request: Some(request),
         ..Stack::default()
     }
-}
-
-/// Returns the digest of a text in the form of a UUID.
-pub(crate) fn digest(text: &str) -> String {
-    let digest = hex::encode(Sha256::digest(text.as_bytes()));
-    [
-        &digest[..8],
-        &digest[8..12],
-        &digest[12..16],
-        &digest[16..20],
-        &digest[20..32],
-    ]
-    .join("-")
 }
 
 /// Returns the schema of a type.

@@ -7,12 +7,12 @@ use hearth_core::Arn;
 use hearth_kit::cloudformation::{
     CUSTOM_RESOURCE, Provider, ResourceHandlers, ResourceJob, physical,
 };
-use hearth_kit::{CallError, Context};
+use hearth_kit::{CallError, Context, uuid};
 use serde_json::{Map, Value, json};
 
 use crate::documents::PhysicalResource;
 use crate::functions::{strings, text};
-use crate::{dynamic, macros, nested, requests, signals};
+use crate::{dynamic, macros, nested, signals};
 
 /// The longest wait for a custom resource: "The default value is 3600 seconds (1 hour)."
 const RESPONSE_TIMEOUT: Duration = Duration::from_hours(1);
@@ -96,7 +96,7 @@ async fn call_provider(
         "{} {} {} {request} {id}",
         job.token, stack.operation_id, stack.is_rollback
     );
-    let token = requests::digest(&token);
+    let token = uuid::from_text(&token);
     let mut event = json!({
         "RequestType": request,
         "ServiceToken": function,

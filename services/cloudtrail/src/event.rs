@@ -3,12 +3,11 @@
 
 use hearth_aws_protocol::model::Operation;
 use hearth_aws_protocol::{ApiError, codes};
-use hearth_core::ids::AccountId;
-use hearth_kit::{Caller, Identity, InputMembers, SerializedOutput, timestamp};
+use hearth_core::ids::{AccountId, timestamp_in_seconds};
+use hearth_kit::{Caller, Identity, InputMembers, SerializedOutput};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
-use time::format_description::well_known::Rfc3339;
 
 use crate::parameters;
 
@@ -240,12 +239,6 @@ fn shortened(text: &str) -> String {
     text.chars().take(TEXT_MAX_CHARS).collect()
 }
 
-fn date(unix_ms: u64) -> String {
-    let time = timestamp(unix_ms / 1_000 * 1_000).0;
-    time.format(&Rfc3339)
-        .expect("a timestamp is between the years 1970 and 9999")
-}
-
 /// Removes the null members of an object.
 fn without_nulls(mut object: Value) -> Value {
     if let Some(members) = object.as_object_mut() {
@@ -386,8 +379,7 @@ impl ApiCall {
             }));
         }
         if let Some(issued_ms) = caller.issued_ms.filter(|at_ms| *at_ms > 0) {
-            identity["sessionContext"]["attributes"] =
-                json!({"creationDate": date(issued_ms), "mfaAuthenticated": "false"});
+            identity["sessionContext"]["attributes"] = json!({"creationDate": timestamp_in_seconds(issued_ms), "mfaAuthenticated": "false"});
         }
         without_nulls(identity)
     }
@@ -439,7 +431,7 @@ impl ApiCall {
         let mut record = without_nulls(json!({
             "eventVersion": "1.09",
             "userIdentity": self.user_identity(),
-            "eventTime": date(outcome.unix_ms),
+            "eventTime": timestamp_in_seconds(outcome.unix_ms),
             "eventSource": event_source,
             "eventName": self.operation,
             "awsRegion": outcome.region,

@@ -1,6 +1,6 @@
 //! One event in the form that rules and targets see.
 
-use hearth_core::ids::AccountId;
+use hearth_core::ids::{AccountId, timestamp_in_seconds};
 use hearth_kit::{Error, ErrorCode};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -76,12 +76,8 @@ impl Event {
 }
 
 /// Formats a time for events: `2026-12-24T18:00:00Z`.
-// Harmless: only a time after the year 9999 has no such form.
 pub(crate) fn time(unix_ms: u64) -> String {
-    let seconds = i64::try_from(unix_ms / 1_000).unwrap_or(0);
-    let time = OffsetDateTime::from_unix_timestamp(seconds).ok();
-    time.and_then(|time| time.format(&Rfc3339).ok())
-        .unwrap_or_default()
+    timestamp_in_seconds(unix_ms)
 }
 
 /// Returns the time of an event, in milliseconds since 1970.

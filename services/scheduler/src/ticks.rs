@@ -13,10 +13,9 @@ use hearth_core::store::JsonBody;
 use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::requests::MessageAttribute;
 use hearth_kit::timers::{Timer, TimerMessage, TimerSource};
-use hearth_kit::{CallError, Context, Error, StoredDocument, TargetMessage, transact};
+use hearth_kit::{CallError, Context, Error, StoredDocument, TargetMessage, transact, uuid};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use sha2::{Digest as _, Sha256};
 use time::OffsetDateTime;
 
 use crate::documents::Schedule;
@@ -58,19 +57,6 @@ struct TargetCall {
     /// The revision id (`series`) of the schedule, if the schedule is to be deleted after this
     /// call.
     ends: Option<String>,
-}
-
-/// Derives a UUID-formatted id from a string.
-fn id(text: &str) -> String {
-    let hex = hex::encode(&Sha256::digest(text)[..16]);
-    let parts = [
-        &hex[..8],
-        &hex[8..12],
-        &hex[12..16],
-        &hex[16..20],
-        &hex[20..],
-    ];
-    parts.join("-")
 }
 
 fn delivery(name: &str, owed: &ScheduleDelivery, payload: Bytes) -> Result<Delivery, Error> {
@@ -117,7 +103,7 @@ impl TimerSource for Schedule {
 }
 
 fn tick_timer(name: &str, series: &str, at_ms: u64) -> Result<Timer, Error> {
-    let id = id(&format!("{series} {at_ms}"));
+    let id = uuid::from_text(&format!("{series} {at_ms}"));
     let series = series.to_owned();
     let tick = ScheduleDelivery::Tick { series, at_ms };
     let message = TimerMessage::Delivery(delivery(name, &tick, Bytes::new())?);
@@ -173,7 +159,7 @@ async fn tick(
     if let Some(next) = next {
         cx.set_timer(tick_timer(name, series, next)?).await?;
     }
-    let execution_id = id(&format!("{series} {at_ms} call"));
+    let execution_id = uuid::from_text(&format!("{series} {at_ms} call"));
     let window_ms = u64::from(schedule.window_minutes.unwrap_or_default()) * 60_000;
     let hash = u64::from_str_radix(&execution_id[..8], 16).unwrap_or(0);
     let pause = Duration::from_millis(hash % window_ms.max(1));

@@ -2,7 +2,7 @@
 //! their devices work, but cannot reach the push services: messages for devices are rejected.
 
 use hearth_kit::{
-    Context, DocumentType, Error, NewDocument, StoredDocument, too_many_writers, transact,
+    Context, DocumentType, Error, NewDocument, StoredDocument, too_many_writers, transact, uuid,
 };
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ use crate::model::{
     SetEndpointAttributesInput, SetPlatformApplicationAttributesInput, codes,
 };
 use crate::topics::arn_of;
-use crate::{after, arn, invalid, subscriptions};
+use crate::{after, arn, invalid};
 
 /// The push services that AWS knows.
 const PLATFORMS: [&str; 11] = [
@@ -285,10 +285,7 @@ pub(crate) async fn create_endpoint(
     attributes.extend(input.attributes.unwrap_or_default());
     check_device(&attributes)?;
     attributes.insert("Token".to_owned(), token.clone());
-    let name = format!(
-        "{app}/{}",
-        subscriptions::uuid_from_text(&format!("{app}\n{token}"))
-    );
+    let name = format!("{app}/{}", uuid::from_text(&format!("{app}\n{token}")));
     let arn = arn_of(cx, &format!("endpoint/{name}"));
     for mut plan in cx.attempts() {
         let app = cx.get::<PushApp>(app).await?.ok_or_else(no_app)?;

@@ -1,8 +1,7 @@
 //! Subscriptions: their lifecycle, confirmation and attributes. `endpoints` has the rules for
 //! receivers.
 
-use hearth_kit::{Context, Error, NewDocument, StoredDocument, Target, transact};
-use sha2::{Digest as _, Sha256};
+use hearth_kit::{Context, Error, NewDocument, StoredDocument, Target, transact, uuid};
 
 use crate::arn::{self, TopicArn};
 use crate::attributes::{self, Attributes, ROLE};
@@ -30,20 +29,7 @@ const FORGOTTEN: usize = 100;
 /// Derives the id of a subscription from its topic, protocol and endpoint. The id is deterministic,
 /// so that one receiver cannot subscribe to a topic twice.
 fn id_of(topic: &Topic, protocol: &str, endpoint: &str) -> String {
-    uuid_from_text(&format!("{}\n{protocol}\n{endpoint}", topic.id))
-}
-
-/// Derives a UUID-formatted id from a string.
-pub(crate) fn uuid_from_text(text: &str) -> String {
-    let hex = hex::encode(&Sha256::digest(text)[..16]);
-    let parts = [
-        &hex[..8],
-        &hex[8..12],
-        &hex[12..16],
-        &hex[16..20],
-        &hex[20..],
-    ];
-    parts.join("-")
+    uuid::from_text(&format!("{}\n{protocol}\n{endpoint}", topic.id))
 }
 
 /// Returns a new token. It starts with the subscription's id.
@@ -59,14 +45,7 @@ fn id_in(token: &str) -> Result<String, Error> {
     if !is_token {
         return Err(Error::new(codes::INVALID_PARAMETER, "Invalid token"));
     }
-    let parts = [
-        &token[..8],
-        &token[8..12],
-        &token[12..16],
-        &token[16..20],
-        &token[20..32],
-    ];
-    Ok(parts.join("-"))
+    Ok(uuid::from_hex(token))
 }
 
 fn settings(request: &Attributes, is_fifo: bool) -> Result<Attributes, Error> {

@@ -3,14 +3,13 @@
 //! <https://docs.aws.amazon.com/lambda/latest/dg/kinesis-on-failure-destination.html>.
 
 use hearth_core::Arn;
-use hearth_core::ids::{UnixMs, timestamp};
+use hearth_core::ids::{UnixMs, timestamp, timestamp_in_seconds};
 use serde::Serialize;
 use serde_json::Value;
 
 use super::RecordOrigin;
 use super::lanes::Batch;
 use super::topic::KafkaTopic;
-use super::tumbling::in_seconds;
 
 /// Why records are discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +123,7 @@ impl DiscardedBatch<'_> {
             if is_kinesis {
                 timestamp(at.0)
             } else {
-                in_seconds(at.0)
+                timestamp_in_seconds(at.0)
             }
         };
         let (first, last) = (self.batch.records().next(), self.batch.records().last());

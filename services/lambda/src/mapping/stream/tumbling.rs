@@ -5,7 +5,7 @@
 //! stored: another reader restarts the window from its first record. Source:
 //! <https://docs.aws.amazon.com/lambda/latest/dg/services-kinesis-windows.html>.
 
-use hearth_core::ids::{UnixMs, timestamp};
+use hearth_core::ids::{UnixMs, timestamp_in_seconds};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
@@ -55,14 +55,6 @@ struct WindowBounds {
     end: String,
 }
 
-/// Returns a time without milliseconds: `2020-12-09T07:04:00Z`.
-pub(super) fn in_seconds(unix_ms: u64) -> String {
-    let text = timestamp(unix_ms);
-    text.split('.')
-        .next()
-        .map_or_else(String::new, |seconds| format!("{seconds}Z"))
-}
-
 impl Window {
     /// Opens the tumbling window that contains the record time `at`.
     pub(super) fn containing(at: UnixMs, length_ms: u64) -> Self {
@@ -99,8 +91,8 @@ impl Window {
     pub(super) fn event_fields(&self, part: WindowPart, source_arn: &str, shard: &str) -> String {
         let members = WindowFields {
             window: WindowBounds {
-                start: in_seconds(self.start_ms),
-                end: in_seconds(self.end_ms),
+                start: timestamp_in_seconds(self.start_ms),
+                end: timestamp_in_seconds(self.end_ms),
             },
             // Harmless: the state is `{}` or raw JSON that was parsed from a response.
             state: serde_json::from_str(&self.state).ok(),
