@@ -42,6 +42,7 @@ use std::sync::LazyLock;
 use hearth_apigateway_shared::access_log::{self, AccessLogs};
 use hearth_apigateway_shared::authorizer::AuthorizerCache;
 use hearth_apigateway_shared::jwt::IssuerKeyCache;
+use hearth_apigateway_shared::throttle::RateLimiters;
 use hearth_aws_protocol::model::{Model, Operation};
 use hearth_aws_protocol::shape::Location;
 use hearth_aws_protocol::validate::{Violation, reject_violations, violations};
@@ -58,7 +59,7 @@ pub fn service() -> Service {
         .with_resource_tags(access::tags)
         .with_validator(validate)
         .with_frontend(frontend::http_frontend())
-        .with_component::<frontend::RateLimiters>()
+        .with_component::<RateLimiters>()
         .with_component::<AuthorizerCache>()
         .with_component::<frontend::ResponseCache>()
         .with_component::<frontend::StageSamplers>()

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use hearth_apigateway_shared::throttle::RateLimit;
 use hearth_aws_protocol::cors::CorsRule;
 use serde_json::Value;
 
@@ -64,32 +65,19 @@ pub(crate) struct StageView {
 /// The rate limits of a stage.
 #[derive(Debug, Default)]
 pub(crate) struct StageThrottles {
-    pub(crate) default: Option<Throttle>,
+    pub(crate) default: Option<RateLimit>,
     /// The limits of routes, by route key.
-    pub(crate) routes: BTreeMap<String, Throttle>,
+    pub(crate) routes: BTreeMap<String, RateLimit>,
 }
 
-/// A rate limit.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Throttle {
-    pub(crate) rate: f64,
-    pub(crate) burst: f64,
-}
-
-impl Throttle {
-    fn new(settings: Option<&Value>) -> Option<Self> {
-        let settings = settings?;
-        let number = |name: &str| settings.get(name).and_then(Value::as_f64);
-        let (rate, burst) = (
-            number("ThrottlingRateLimit"),
-            number("ThrottlingBurstLimit"),
-        );
-        let limit = rate.or(burst)?;
-        Some(Self {
-            rate: rate.unwrap_or(limit),
-            burst: burst.unwrap_or(limit),
-        })
-    }
+/// Reads the rate limit of a route's settings. A burst is never smaller than one second's requests.
+fn rate_limit(settings: Option<&Value>) -> Option<RateLimit> {
+    let settings = settings?;
+    let number = |name: &str| settings.get(name).and_then(Value::as_f64);
+    let burst = number("ThrottlingBurstLimit");
+    let per_s = number("ThrottlingRateLimit").or(burst)?;
+    let burst = burst.unwrap_or(per_s).max(per_s);
+    Some(RateLimit { per_s, burst })
 }
 
 impl StageView {
@@ -97,7 +85,7 @@ impl StageView {
     pub(crate) fn admits(&self, route: &str, now_ms: u64) -> bool {
         let throttle = self.throttles.routes.get(route);
         let throttle = throttle.or(self.throttles.default.as_ref());
-        throttle.is_none_or(|throttle| self.cache.admits(route, *throttle, now_ms))
+        throttle.is_none_or(|rate| self.cache.limiters.admits(route.to_owned(), *rate, now_ms))
     }
 
     pub(crate) fn new(members: &MemberMap) -> Self {
@@ -114,9 +102,9 @@ impl StageView {
             variables: pairs(members.get("StageVariables")),
             access_log: log,
             throttles: StageThrottles {
-                default: Throttle::new(members.get("DefaultRouteSettings")),
+                default: rate_limit(members.get("DefaultRouteSettings")),
                 routes: routes
-                    .filter_map(|(key, value)| Some((key.clone(), Throttle::new(Some(value))?)))
+                    .filter_map(|(key, value)| Some((key.clone(), rate_limit(Some(value))?)))
                     .collect(),
             },
             cache: StageCache::default(),

@@ -43,7 +43,6 @@ pub(crate) use program::check_patterns;
 pub(crate) use segment::StageSamplers;
 use serde_json::{Value, json};
 pub(crate) use test_invocation::test_invoke_method;
-pub(crate) use usage::RateLimiters;
 
 use self::address::RequestTarget;
 use self::exchange::{Exchange, SelectedDeployment};

@@ -2,9 +2,7 @@
 //! plan throttling and quotas are not hard limits, and are applied on a best-effort basis."
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-api-usage-plans.html>
 
-use std::collections::HashMap;
-
-use parking_lot::Mutex;
+use hearth_apigateway_shared::throttle::{RateLimit, RateLimiters};
 use serde_json::Value;
 
 use super::exchange::Exchange;
@@ -16,69 +14,12 @@ use crate::keys::digest;
 use crate::plans::stages;
 use crate::usage::try_consume_quota;
 
-/// The maximum number of token buckets that a gateway keeps. The limit is Hearth's own.
-const METERS_MAX: usize = 20_000;
-
-/// The token buckets of a gateway.
-#[derive(Debug, Default)]
-pub(crate) struct RateLimiters {
-    buckets: Mutex<HashMap<String, TokenBucket>>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct TokenBucket {
-    tokens: f64,
-    at_ms: u64,
-}
-
-/// A rate in requests per second, and the burst size.
-#[derive(Clone, Copy, Debug, PartialEq)]
-struct RateLimit {
-    per_s: f64,
-    burst: f64,
-}
-
-impl RateLimit {
-    /// Reads a rate limit from the members named `rate` and `burst` of a settings object. Returns
-    /// `None`, meaning no limit, if either is missing.
-    fn new(of: Option<&Value>, rate: &str, burst: &str) -> Option<Self> {
-        let of = of?;
-        let (per_s, burst) = (of.get(rate)?.as_f64()?, of.get(burst)?.as_f64()?);
-        Some(Self { per_s, burst })
-    }
-}
-
-impl TokenBucket {
-    /// Takes a token, if there is one.
-    fn take(&mut self, rate: RateLimit, now_ms: u64) -> bool {
-        let passed_ms = u32::try_from(now_ms.saturating_sub(self.at_ms)).unwrap_or(u32::MAX);
-        let refilled = self.tokens + f64::from(passed_ms) / 1_000.0 * rate.per_s;
-        (self.tokens, self.at_ms) = (refilled.min(rate.burst), now_ms);
-        let has = self.tokens >= 1.0;
-        if has {
-            self.tokens -= 1.0;
-        }
-        has
-    }
-}
-
-impl RateLimiters {
-    fn is_slow_enough(&self, key: String, rate: RateLimit, now_ms: u64) -> bool {
-        let mut buckets = self.buckets.lock();
-        if buckets.len() >= METERS_MAX {
-            // Evict buckets that have been idle for a minute. At any practical rate they are full
-            // again, so no state is lost.
-            buckets.retain(|_, bucket| now_ms.saturating_sub(bucket.at_ms) < 60_000);
-        }
-        if buckets.len() >= METERS_MAX {
-            buckets.clear();
-        }
-        let full = TokenBucket {
-            tokens: rate.burst,
-            at_ms: now_ms,
-        };
-        buckets.entry(key).or_insert(full).take(rate, now_ms)
-    }
+/// Reads a rate limit from the members named `rate` and `burst` of a settings object. Returns
+/// `None`, meaning no limit, if either is missing.
+fn rate_limit(of: Option<&Value>, rate: &str, burst: &str) -> Option<RateLimit> {
+    let of = of?;
+    let (per_s, burst) = (of.get(rate)?.as_f64()?, of.get(burst)?.as_f64()?);
+    Some(RateLimit { per_s, burst })
 }
 
 /// Returns the name of a method in the settings of a stage: `pets/{id}/GET`.
@@ -101,11 +42,11 @@ pub(super) fn check(exchange: &mut Exchange<'_>, route: &Route) -> Result<(), Ga
     let (path, method) = (&route.resource.path, exchange.method().to_owned());
     let method_key = method_settings_key(exchange, route);
     let of_method = settings(exchange, route).map(|(settings, _)| settings);
-    let of_stage = RateLimit::new(of_method, "throttlingRateLimit", "throttlingBurstLimit");
+    let of_stage = rate_limit(of_method, "throttlingRateLimit", "throttlingBurstLimit");
     let (api, stage) = (&exchange.address.api, &exchange.address.stage);
     let meters = exchange.cx.part::<RateLimiters>();
     if let Some(rate) = of_stage
-        && !meters.is_slow_enough(format!("{api}/{stage}/{method_key}"), rate, now_ms)
+        && !meters.admits(format!("{api}/{stage}/{method_key}"), rate, now_ms)
     {
         return Err(GatewayRejection::throttled());
     }
@@ -117,14 +58,14 @@ pub(super) fn check(exchange: &mut Exchange<'_>, route: &Route) -> Result<(), Ga
     let mut served = stages(&plan).filter(|one| is_request_stage(one, exchange));
     let throttle = served.next().and_then(|one| one.get("throttle"));
     let of_method = throttle.and_then(|throttle| throttle.get(format!("{path}/{method}")));
-    let (meter, rate) = match RateLimit::new(of_method, "rateLimit", "burstLimit") {
+    let (meter, rate) = match rate_limit(of_method, "rateLimit", "burstLimit") {
         Some(rate) => (format!("{key}/{plan_id}/{method_key}"), Some(rate)),
         None => (
             format!("{key}/{plan_id}"),
-            RateLimit::new(plan.get("throttle"), "rateLimit", "burstLimit"),
+            rate_limit(plan.get("throttle"), "rateLimit", "burstLimit"),
         ),
     };
-    if rate.is_some_and(|rate| !meters.is_slow_enough(meter, rate, now_ms)) {
+    if rate.is_some_and(|rate| !meters.admits(meter, rate, now_ms)) {
         return Err(GatewayRejection::throttled());
     }
     if !try_consume_quota(exchange.cx, &key, &plan_id, plan.map("quota")) {
@@ -167,35 +108,4 @@ fn key(exchange: &Exchange<'_>) -> Option<(String, String, Entity)> {
         .filter_map(|(_, link)| cx.watched::<UsagePlan>(link.text("plan")?));
     let plan = plans.find(|plan| stages(plan).any(|stage| is_request_stage(stage, exchange)))?;
     Some((value.to_owned(), id, Entity::clone(&plan)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_bucket_refills_at_its_rate() {
-        let (meters, rate) = (
-            RateLimiters::default(),
-            RateLimit {
-                per_s: 2.0,
-                burst: 3.0,
-            },
-        );
-        for (now_ms, is_allowed) in [
-            (0, true),
-            (0, true),
-            (0, true),
-            (0, false),
-            (400, false),
-            (500, true),
-            (500, false),
-            (9_000, true),
-        ] {
-            assert_eq!(
-                meters.is_slow_enough("k".to_owned(), rate, now_ms),
-                is_allowed
-            );
-        }
-    }
 }
