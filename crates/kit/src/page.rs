@@ -14,6 +14,16 @@ pub fn after(token: &str) -> Option<String> {
     String::from_utf8(URL_SAFE_NO_PAD.decode(token).ok()?).ok()
 }
 
+/// Returns the name after which a page starts, or `None` for the first page, which has no token.
+///
+/// # Errors
+/// The error of `invalid`, if the token is invalid.
+pub fn start<E>(token: Option<&str>, invalid: impl FnOnce() -> E) -> Result<Option<String>, E> {
+    token
+        .map(|token| after(token).ok_or_else(invalid))
+        .transpose()
+}
+
 /// A builder for one page of a list that is sorted by something other than the document name. It
 /// accepts the items in any order and keeps only those that belong on the page.
 #[derive(Debug)]

@@ -178,13 +178,8 @@ pub(crate) fn limits(members: &MemberMap) -> Result<(usize, Option<String>), Err
             _ => return Err(bad_request("MaxResults must be a positive number.")),
         },
     };
-    let after = match text(members, "NextToken") {
-        None => None,
-        Some(token) => {
-            let after = page::after(token);
-            Some(after.ok_or_else(|| bad_request("Invalid next token."))?)
-        }
-    };
+    let token = text(members, "NextToken");
+    let after = page::start(token, || bad_request("Invalid next token."))?;
     Ok((limit, after))
 }
 

@@ -109,14 +109,8 @@ pub(crate) async fn describe_alarms(
     cx: &Context,
     input: DescribeAlarmsInput,
 ) -> Result<DescribeAlarmsBody, Error> {
-    let after = match input.next_token.as_deref() {
-        None => None,
-        Some(token) => {
-            let name = page::after(token);
-            let rejected = || Error::new(codes::INVALID_NEXT_TOKEN, "The NextToken is invalid.");
-            Some(name.ok_or_else(rejected)?)
-        }
-    };
+    let rejected = || Error::new(codes::INVALID_NEXT_TOKEN, "The NextToken is invalid.");
+    let after = page::start(input.next_token.as_deref(), rejected)?;
     let filter = Filter {
         children: match &input.children_of_alarm_name {
             Some(name) => Some(children(cx, name).await?),

@@ -297,11 +297,7 @@ pub(crate) async fn admin_user_global_sign_out(
 
 /// Decodes a pagination token to the name after which the next page starts.
 pub(crate) fn after(token: Option<&str>) -> Result<Option<String>, Error> {
-    let Some(token) = token else {
-        return Ok(None);
-    };
-    let after = page::after(token).ok_or_else(|| invalid("Invalid pagination token"))?;
-    Ok(Some(after))
+    page::start(token, || invalid("Invalid pagination token"))
 }
 
 /// Returns the page size for the `Limit` of a request.

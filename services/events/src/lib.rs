@@ -200,9 +200,7 @@ fn log_failure(error: hearth_core::Error) -> Error {
 
 /// Decodes a pagination token to the name after which the next page starts.
 fn after(token: Option<&str>) -> Result<Option<String>, Error> {
-    let invalid = || validation("Parameter NextToken is not valid.");
-    let read = |token| hearth_kit::page::after(token).ok_or_else(invalid);
-    token.map(read).transpose()
+    hearth_kit::page::start(token, || validation("Parameter NextToken is not valid."))
 }
 
 /// Returns the page size for the `Limit` of a request.

@@ -11,13 +11,8 @@ pub(crate) const SHORT_LIST: usize = 50;
 
 /// Decodes a marker to the name after which the next page starts.
 pub(crate) fn after(marker: Option<&str>) -> Result<Option<String>, Error> {
-    let Some(marker) = marker else {
-        return Ok(None);
-    };
-    let after = page::after(marker);
-    after
-        .map(Some)
-        .ok_or_else(|| Error::new(codes::INVALID_MARKER, "The marker is invalid."))
+    let invalid = || Error::new(codes::INVALID_MARKER, "The marker is invalid.");
+    page::start(marker, invalid)
 }
 
 /// Returns the page size that a request asks for, or `default`. The API model limits the size to

@@ -122,10 +122,7 @@ fn not_found() -> Error {
 
 /// Returns the item after which a page starts.
 fn page_start(token: Option<&str>) -> Result<Option<String>, Error> {
-    let after = token.map(hearth_kit::page::after);
-    after
-        .map(|after| after.ok_or_else(|| invalid("The pagination token is invalid.")))
-        .transpose()
+    hearth_kit::page::start(token, || invalid("The pagination token is invalid."))
 }
 
 // Harmless: the API model rejects negative sizes.

@@ -85,8 +85,7 @@ fn invalid(text: impl Into<String>) -> Error {
 
 /// Decodes a pagination token into the name after which the list continues.
 fn after(token: Option<&str>) -> Result<Option<String>, Error> {
-    let read = |token| hearth_kit::page::after(token).ok_or_else(|| invalid("Invalid NextToken."));
-    token.map(read).transpose()
+    hearth_kit::page::start(token, || invalid("Invalid NextToken."))
 }
 
 /// Returns the `MaxResults` of a list, which the model constrains to between 1 and 100.

@@ -127,9 +127,6 @@ fn no_subscription() -> Error {
 
 /// Decodes a pagination token into the name after which the list continues.
 fn after(token: Option<&str>) -> Result<Option<String>, Error> {
-    let read = |token: &str| hearth_kit::page::after(token).ok_or_else(|| invalid("NextToken"));
-    token
-        .filter(|token| !token.is_empty())
-        .map(read)
-        .transpose()
+    let token = token.filter(|token| !token.is_empty());
+    hearth_kit::page::start(token, || invalid("NextToken"))
 }

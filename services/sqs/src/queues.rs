@@ -229,12 +229,7 @@ fn page_of(token: Option<&str>, max: Option<i32>) -> Result<(Option<String>, usi
                 )
             })?,
     };
-    let after = match token {
-        None => None,
-        Some(token) => {
-            Some(page::after(token).ok_or_else(|| invalid("Invalid or expired next token."))?)
-        }
-    };
+    let after = page::start(token, || invalid("Invalid or expired next token."))?;
     Ok((after, limit))
 }
 
