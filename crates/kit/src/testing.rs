@@ -25,6 +25,18 @@ pub fn call(service: &Service, cx: &Context, operation: &str, input: Value) -> C
     Ok(response.members().expect("an output is an object").into())
 }
 
+/// Returns the members of two JSON objects. Those of `more` replace those of `base`.
+///
+/// # Panics
+/// One of the values is not an object.
+pub fn merged(base: &Value, more: Value) -> Value {
+    let (Value::Object(mut all), Value::Object(more)) = (base.clone(), more) else {
+        panic!("only objects can be merged");
+    };
+    all.extend(more);
+    all.into()
+}
+
 /// Creates a service that declares one operation, and has no handler for it yet. The handler gets
 /// only the input members that are named in `members`. They may have any type.
 pub fn empty_service(name: &str, operation: &str, members: &[&str]) -> Service {

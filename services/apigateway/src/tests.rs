@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hearth_kit::testing::merged;
 use hearth_kit::{CallError, Context, InMemoryPlatform, InputMembers, run};
 use serde_json::{Map, Value, json};
 
@@ -47,13 +48,6 @@ fn api(cx: &Context) -> Map<String, Value> {
     );
     call(cx, "PutIntegration", with(json!({ "type": "MOCK" })));
     method_ids.as_object().unwrap().clone()
-}
-
-/// Merges the members of two JSON objects.
-pub(crate) fn merged(one: &Value, other: Value) -> Value {
-    let mut all = one.as_object().unwrap().clone();
-    all.extend(other.as_object().unwrap().clone());
-    all.into()
 }
 
 fn text(failure: Result<Value, CallError>) -> String {

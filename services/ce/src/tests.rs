@@ -3,8 +3,8 @@
 
 use hearth_core::ids::AccountId;
 use hearth_core::usage::items::{DURATION, QUEUE_MESSAGES, REQUESTS};
-use hearth_kit::testing::fake_service;
-use hearth_kit::{Context, InMemoryPlatform, Service, run};
+use hearth_kit::testing::{call, fake_service, merged};
+use hearth_kit::{Context, InMemoryPlatform, Service};
 use serde_json::{Value, json};
 
 /// 2023-11-14T22:13:20Z
@@ -39,21 +39,14 @@ fn context_with_usage() -> Context {
 }
 
 fn query(cx: &Context, operation: &str, more: Value) -> Result<Value, String> {
-    let mut input = json!({"TimePeriod": {"Start": "2023-11-01", "End": "2023-12-01"}});
-    let members = input.as_object_mut().unwrap();
-    members.extend(more.as_object().unwrap().clone());
-    let members = members.clone().into();
-    let response = run(crate::service().call(cx, operation, members));
-    let response = response.map(|response| response.members().unwrap().into());
-    response.map_err(|error| error.message().to_owned())
+    let input = json!({"TimePeriod": {"Start": "2023-11-01", "End": "2023-12-01"}});
+    let response = call(&crate::service(), cx, operation, merged(&input, more));
+    response.map_err(|(_, message)| message)
 }
 
 fn costs(cx: &Context, more: Value) -> Result<Value, String> {
-    let mut input =
-        json!({"Granularity": "MONTHLY", "Metrics": ["UnblendedCost", "UsageQuantity"]});
-    let members = input.as_object_mut().unwrap();
-    members.extend(more.as_object().unwrap().clone());
-    query(cx, "GetCostAndUsage", input)
+    let input = json!({"Granularity": "MONTHLY", "Metrics": ["UnblendedCost", "UsageQuantity"]});
+    query(cx, "GetCostAndUsage", merged(&input, more))
 }
 
 #[test]

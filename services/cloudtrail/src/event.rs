@@ -379,7 +379,9 @@ impl ApiCall {
             }));
         }
         if let Some(issued_ms) = caller.issued_ms.filter(|at_ms| *at_ms > 0) {
-            identity["sessionContext"]["attributes"] = json!({"creationDate": timestamp_in_seconds(issued_ms), "mfaAuthenticated": "false"});
+            let created = timestamp_in_seconds(issued_ms);
+            identity["sessionContext"]["attributes"] =
+                json!({"creationDate": created, "mfaAuthenticated": "false"});
         }
         without_nulls(identity)
     }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use hearth_kit::testing::fake_service;
-use hearth_kit::{Context, InMemoryPlatform, InputMembers, InvocationOutput, Service, run};
+use hearth_kit::testing::{call, fake_service, merged};
+use hearth_kit::{Context, InMemoryPlatform, InvocationOutput, Service, run};
 use http::{Request, Response};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -57,12 +57,7 @@ impl TestPool {
             pool: String::new(),
             client: String::new(),
         };
-        let with = |mut input: Value, more: Value| {
-            let more = more.as_object().unwrap().clone();
-            input.as_object_mut().unwrap().extend(more);
-            input
-        };
-        let created = world.ok("CreateUserPool", with(json!({ "PoolName": "p" }), pool));
+        let created = world.ok("CreateUserPool", merged(&json!({ "PoolName": "p" }), pool));
         world.pool = text(&created["UserPool"]["Id"]);
         let flows = [
             "ALLOW_USER_PASSWORD_AUTH",
@@ -70,7 +65,7 @@ impl TestPool {
             "ALLOW_CUSTOM_AUTH",
         ];
         let input = json!({ "ClientName": "c", "ExplicitAuthFlows": flows });
-        let created = world.ok("CreateUserPoolClient", with(input, client));
+        let created = world.ok("CreateUserPoolClient", merged(&input, client));
         world.client = text(&created["UserPoolClient"]["ClientId"]);
         world
     }
@@ -85,11 +80,8 @@ impl TestPool {
                 input[name] = value.as_str().into();
             }
         }
-        let members: InputMembers = input.as_object().unwrap().clone().into();
-        let response = run(self.service.call(&self.cx, operation, members));
-        let response =
-            response.map_err(|error| format!("{}: {}", error.code().name, error.message()))?;
-        Ok(response.members().unwrap().into())
+        let response = call(&self.service, &self.cx, operation, input);
+        response.map_err(|(code, message)| format!("{}: {message}", code.name))
     }
 
     fn ok(&self, operation: &str, input: Value) -> Value {

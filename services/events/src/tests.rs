@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hearth_kit::testing::{CallResult, call, fake_service};
+use hearth_kit::testing::{CallResult, call, fake_service, merged};
 use hearth_kit::{Context, Error, InMemoryPlatform, Service, run};
 use http::{Request, Response};
 use parking_lot::Mutex;
@@ -94,10 +94,8 @@ impl TestEnv {
     fn rule(&self, bus: &str, name: &str, pattern: &Value, target: Value) {
         let rule = json!({"Name": name, "EventBusName": bus, "EventPattern": pattern.to_string()});
         self.ok("PutRule", rule);
-        let mut one = json!({"Id": "1"});
-        one.as_object_mut()
-            .unwrap()
-            .extend(target.as_object().unwrap().clone());
+        let one = json!({"Id": "1"});
+        let one = merged(&one, target);
         let targets = json!({"Rule": name, "EventBusName": bus, "Targets": [one]});
         assert_eq!(self.ok("PutTargets", targets)["FailedEntryCount"], 0);
     }

@@ -5,7 +5,7 @@ mod conservation;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hearth_kit::testing::{call, fake_service};
+use hearth_kit::testing::{call, fake_service, merged};
 use hearth_kit::{Context, InMemoryPlatform, Service, run};
 use hearth_lambda::mapping::{Pipe, queue};
 use http::Response;
@@ -106,11 +106,8 @@ impl TestEnv {
     /// Creates a pipe, and passes a batch through it. Returns the indexes of the records to retry,
     /// and the calls to other services.
     fn pass(&self, pipe: Value, records: Value) -> (Vec<usize>, Vec<Value>) {
-        let mut input = json!({"Name": "p.1", "RoleArn": ROLE, "Source": QUEUE});
-        input
-            .as_object_mut()
-            .unwrap()
-            .extend(pipe.as_object().unwrap().clone());
+        let input = json!({"Name": "p.1", "RoleArn": ROLE, "Source": QUEUE});
+        let input = merged(&input, pipe);
         self.call("CreatePipe", input).unwrap();
         let pipe = run(self.cx.get::<Pipe>("p.1")).unwrap().unwrap().value;
         let records: Vec<String> = records
@@ -213,10 +210,8 @@ fn impossible_pipes_are_rejected() {
             "Invalid filter pattern",
         ),
     ] {
-        let mut pipe = json!({"Name": "p", "RoleArn": ROLE, "Source": QUEUE, "Target": FUNCTION});
-        pipe.as_object_mut()
-            .unwrap()
-            .extend(change.as_object().unwrap().clone());
+        let pipe = json!({"Name": "p", "RoleArn": ROLE, "Source": QUEUE, "Target": FUNCTION});
+        let pipe = merged(&pipe, change);
         let (code, message) = world.call("CreatePipe", pipe).unwrap_err();
         assert_eq!(code, "ValidationException", "{message}");
         assert!(message.contains(text), "{message}");

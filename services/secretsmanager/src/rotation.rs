@@ -383,6 +383,7 @@ pub async fn rotate_due(cx: &Context) -> Result<MaintenanceReport, Error> {
 mod tests {
     use std::sync::Arc;
 
+    use hearth_kit::testing::merged;
     use hearth_kit::{InvocationOutput, run};
     use parking_lot::Mutex;
     use serde_json::{Value as Json, json};
@@ -431,11 +432,8 @@ mod tests {
         }
 
         fn rotate(&self, number: u8, members: Json) -> Result<Json, String> {
-            let mut input = json!({"SecretId": "a", "ClientRequestToken": token(number)});
-            input
-                .as_object_mut()
-                .unwrap()
-                .extend(members.as_object().unwrap().clone());
+            let input = json!({"SecretId": "a", "ClientRequestToken": token(number)});
+            let input = merged(&input, members);
             self.client.try_call("RotateSecret", &input)
         }
 

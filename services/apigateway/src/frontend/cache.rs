@@ -156,11 +156,12 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU32, Ordering};
 
+    use hearth_kit::testing::merged;
     use hearth_kit::{Context, InMemoryPlatform, InvocationOutput};
     use serde_json::json;
 
     use crate::frontend::tests::{FUNCTION, deploy, proxy, sam, send};
-    use crate::tests::{call, merged, platform};
+    use crate::tests::{call, platform};
 
     /// Adds a function that returns its invocation count.
     fn counting(memory: &InMemoryPlatform) {

@@ -277,12 +277,13 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
+    use hearth_kit::testing::merged;
     use hearth_kit::{Context, InMemoryPlatform, InvocationOutput, run};
     use http::{Request, Response};
     use parking_lot::Mutex;
     use serde_json::{Value, json};
 
-    use crate::tests::{call, merged, platform};
+    use crate::tests::{call, platform};
 
     pub(super) const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 

@@ -207,6 +207,7 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
+    use hearth_kit::testing::merged;
     use hearth_kit::{InvocationOutput, run};
     use http::{Request, Response};
     use parking_lot::Mutex;
@@ -250,24 +251,18 @@ mod tests {
 
         /// Adds a route to the function.
         fn route(&self, key: &str, integration: Value, route: Value) {
-            let mut members = json!({
+            let members = json!({
                 "IntegrationType": "AWS_PROXY", "IntegrationUri": FUNCTION,
                 "PayloadFormatVersion": "2.0",
             });
-            members
-                .as_object_mut()
-                .unwrap()
-                .extend(integration.as_object().unwrap().clone());
+            let members = merged(&members, integration);
             let created = self.ok("CreateIntegration", members);
             let target = format!(
                 "integrations/{}",
                 created["IntegrationId"].as_str().unwrap()
             );
-            let mut members = json!({"RouteKey": key, "Target": target});
-            members
-                .as_object_mut()
-                .unwrap()
-                .extend(route.as_object().unwrap().clone());
+            let members = json!({"RouteKey": key, "Target": target});
+            let members = merged(&members, route);
             self.ok("CreateRoute", members);
         }
 
