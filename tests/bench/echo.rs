@@ -15,7 +15,7 @@ use tokio::net::TcpListener;
 /// Reads the whole body of a request.
 pub(crate) async fn body(request: Request<Incoming>) -> Bytes {
     let collected = request.into_body().collect().await;
-    collected.map(Collected::to_bytes).unwrap_or_default()
+    collected.map_or_else(|_| Bytes::new(), Collected::to_bytes)
 }
 
 /// Listens on a free port, and prints the address on standard output.

@@ -141,7 +141,7 @@ impl TestCluster {
                 break ready;
             }
             if running.has_exited() || clock.monotonic_ms() - begin > READY_MS {
-                let log = std::fs::read_to_string(self.data_dir.join("up.log")).unwrap_or_default();
+                let log = std::fs::read_to_string(self.data_dir.join("up.log"))?;
                 bail!("the cluster did not come up:\n{log}");
             }
             tokio::time::sleep(Duration::from_millis(20)).await;

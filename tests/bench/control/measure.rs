@@ -195,7 +195,11 @@ impl Bench {
         let expected = self.scale.workers.to_string();
         until("the gateway hears all workers", async || {
             self.nodes.check_all_running()?;
-            let metrics = self.nodes.gateway_metrics().await.unwrap_or_default();
+            let metrics = self
+                .nodes
+                .gateway_metrics()
+                .await
+                .unwrap_or_else(|_| String::new());
             let streams = metrics.lines().find_map(|line| {
                 let (name, value) = line.split_once(' ')?;
                 name.ends_with("worker_streams").then_some(value)

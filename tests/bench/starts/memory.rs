@@ -136,7 +136,8 @@ fn is_descendant(mut pid: u32) -> bool {
 }
 
 fn private_mib(pid: u32) -> f64 {
-    let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap_or_default();
+    let text =
+        fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap_or_else(|_| String::new());
     let kib = |name: &str| -> f64 {
         let line = text.lines().find_map(|line| line.strip_prefix(name));
         line.and_then(|line| line.trim().trim_end_matches(" kB").parse().ok())

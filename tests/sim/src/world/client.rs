@@ -170,6 +170,6 @@ pub(crate) fn zip() -> String {
         .start_file("app.py", options)
         .and_then(|()| zip.write_all(b"x = 1\n").map_err(Into::into));
     let archive = written.and_then(|()| zip.finish());
-    let archive = archive.map(std::io::Cursor::into_inner).unwrap_or_default();
+    let archive = archive.expect("the archive is in memory").into_inner();
     base64::engine::general_purpose::STANDARD.encode(archive)
 }

@@ -50,7 +50,7 @@ pub(super) async fn send(
     };
     users.ledger.seen().events.insert(nonce, sent);
     let path = format!("/2014-11-13/functions/{}/invoke-async/", function.name);
-    let body = serde_json::to_value(&event).unwrap_or_default();
+    let body = serde_json::to_value(&event).expect("an event is JSON");
     let response = client::call(gateway, function.account, "POST", &path, &body).await;
     let at = now_ms();
     let mut seen = users.ledger.seen();

@@ -43,7 +43,7 @@ fn hash_of(state: &State) -> u64 {
     // The hasher has fixed keys, so the hash is the same in every process.
     let mut hasher = DefaultHasher::new();
     serde_json::to_string(state)
-        .unwrap_or_default()
+        .expect("the state is JSON")
         .hash(&mut hasher);
     hasher.finish()
 }
