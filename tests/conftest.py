@@ -25,9 +25,8 @@ def pytest_terminal_summary(terminalreporter):
 
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory):
-    cluster = harness.Cluster(tmp_path_factory.mktemp("one")).start()
-    yield cluster
-    cluster.stop()
+    with harness.Cluster(tmp_path_factory.mktemp("one")) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="session")

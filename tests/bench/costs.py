@@ -240,7 +240,7 @@ def records(started, function_count=10_000, invocation_count=1_000_000):
     measure_all(lists | by_id)
     [worker] = cluster.nodes("worker")
     hearth(cluster, "drain", worker["id"], "--wait")
-    (cluster.data_dir / "data" / f"worker-{worker['id']}" / "logs").rename(cluster.data_dir / "lost")
+    (cluster.data / f"worker-{worker['id']}" / "logs").rename(cluster.data_dir / "lost")
     cluster.kill(worker)
     cluster.wait_restarted(worker)
     measure_all(by_id, ", from uploads alone")

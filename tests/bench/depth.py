@@ -123,7 +123,7 @@ def compare_rates(deep, sample):
 @contextlib.contextmanager
 def new_controller(cluster, id):
     """Adds a controller while another queue is in use, which must not fail. Yields its pid and the table's row."""
-    data, queue, slowest = cluster.data_dir / "data", Queue(cluster, "in-use"), 0
+    data, queue, slowest = cluster.data, Queue(cluster, "in-use"), 0
     new = Joining(cluster.data_dir, id, json.loads((data / "cluster.json").read_text())["cluster_id"], data)
     try:
         begun = time.monotonic()

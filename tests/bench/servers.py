@@ -184,13 +184,9 @@ class Servers(contextlib.ExitStack):
     def cluster(self, executable=HEARTH, shape=(1, 1, 2), memory_mib=600_000, options="", runtimes=RUNTIMES):
         """A cluster with the defaults: signatures, TLS between nodes, quotas, usage, logs and metrics. With two
         gateways, each node is a process of its own. Only the first gateway gets load."""
-        folder = self.folder()
-        (folder / "options.toml").write_text(options)
         extra = ["--memory-mib", str(memory_mib)] if memory_mib else []
-        extra += ["--options", folder / "options.toml"] if options else []
-        cluster = Cluster(folder, *shape, extra=extra, executable=executable, runtimes=runtimes).start()
-        self.callback(cluster.stop)
-        return cluster
+        settings = {"executable": executable, "runtimes": runtimes, "options": options or None}
+        return self.enter_context(Cluster(self.folder(), *shape, extra=extra, **settings))
 
     def default_cluster(self, executable, workers=1, memory_mib=None, options=""):
         """A cluster as `hearth up` sizes it, with a role for functions. It uses the directory `runtimes` beside the

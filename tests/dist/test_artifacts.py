@@ -76,15 +76,12 @@ def enter(root, folder, program=""):
 
 def assert_functions_run(root, folder, packs, runtimes):
     hearth = enter(root, folder, "hearth")
-    cluster = Cluster(folder, executable=hearth, runtimes=packs, extra=["--no-runtime-install"]).start()
-    try:
+    with Cluster(folder, executable=hearth, runtimes=packs, extra=["--no-runtime-install"]) as cluster:
         client = cluster.client()
         for runtime in sorted(runtimes):
             name = runtime.replace(".", "-")
             create(client, name, FUNCTIONS, runtime=runtime, Timeout=60, MemorySize=1024)
             assert invoke(client, name)[1] == runtime
-    finally:
-        cluster.stop()
 
 
 def sbom_components():

@@ -18,10 +18,9 @@ ARN = "arn:aws:lambda:us-east-1:000000000000:function:moved"
 
 @pytest.fixture(scope="module")
 def three(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("failover"), controllers=3, workers=1, gateways=1).start()
-    create_written_function(cluster)
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("failover"), controllers=3, workers=1, gateways=1) as cluster:
+        create_written_function(cluster)
+        yield cluster
 
 
 @pytest.mark.parametrize("fault", ["killed", "stopped"])

@@ -14,11 +14,10 @@ from support.rolling import APP, Balanced, is_ready
 
 @pytest.fixture(scope="module")
 def three(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("operators"), controllers=3, workers=2, gateways=2).start()
-    create(cluster.client(), "load", {"app.py": APP}, Timeout=10)
-    create(cluster.client(), "written", {"app.py": APP})
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("operators"), controllers=3, workers=2, gateways=2) as cluster:
+        create(cluster.client(), "load", {"app.py": APP}, Timeout=10)
+        create(cluster.client(), "written", {"app.py": APP})
+        yield cluster
 
 
 def test_all_nodes_are_listed_with_role_state_and_release(three):
@@ -74,7 +73,7 @@ def test_a_drain_continues_while_its_controller_restarts(three):
             "--timeout-s",
             "50",
             "--data-dir",
-            str(three.data_dir / "data"),
+            str(three.data),
         ]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as drain:
             assert "accepts no new work" in drain.stdout.readline()

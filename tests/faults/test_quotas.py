@@ -11,7 +11,7 @@ import time
 import botocore.exceptions
 import pytest
 
-from support.harness import create, invoke, nodes, until
+from support.harness import Cluster, create, invoke, nodes, until
 from support.quotas import (
     CONCURRENCY,
     RATE,
@@ -23,7 +23,6 @@ from support.quotas import (
     peak,
     reached,
     reserve,
-    start,
     timed,
 )
 
@@ -40,9 +39,8 @@ lease = "{TTL:.0f}s"
 
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory):
-    cluster = start(tmp_path_factory.mktemp("quotas"), OPTIONS, workers=2, gateways=2)
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("quotas"), workers=2, gateways=2, options=OPTIONS) as cluster:
+        yield cluster
 
 
 def test_reserved_zero_stops_a_function_at_once(pair, name):
@@ -115,8 +113,7 @@ def test_requests_come_at_ten_a_second_for_each_unit_over_all_gateways(pair, nam
 
 
 def test_a_function_adds_no_more_sandboxes_than_the_operator_says(tmp_path, name):
-    cluster = start(tmp_path, "[controller.accounts]\nscale_out = 5\n")
-    try:
+    with Cluster(tmp_path, options="[controller.accounts]\nscale_out = 5\n") as cluster:
         create(cluster.client(), name, {"app.py": TIMED}, Timeout=TIMEOUT)
         client = cluster.client(max_pool_connections=40)
         begin = now()
@@ -136,8 +133,6 @@ def test_a_function_adds_no_more_sandboxes_than_the_operator_says(tmp_path, name
         assert 5 <= len(sandboxes) <= 5 + took * 0.5 + 1
         assert refused and {r["Reason"] for r in refused} == {"ConcurrentInvocationLimitExceeded"}
         assert all(int(r["ResponseMetadata"]["HTTPHeaders"]["retry-after"]) >= 1 for r in refused)
-    finally:
-        cluster.stop()
 
 
 def test_functions_share_the_unreserved_concurrency(tmp_path, name):
@@ -145,8 +140,9 @@ def test_functions_share_the_unreserved_concurrency(tmp_path, name):
     once."""
     units = 100
     memory = ["--memory-mib", str(2 * units * 128)]
-    cluster = start(tmp_path, f"[controller.accounts]\nconcurrency = {units}\nrequests_per_unit = 1\n", memory)
-    try:
+    with Cluster(
+        tmp_path, extra=memory, options=f"[controller.accounts]\nconcurrency = {units}\nrequests_per_unit = 1\n"
+    ) as cluster:
         client, other = cluster.client(), f"{name}-other"
         for function in (name, other):
             create(client, function, {"app.py": TIMED}, Timeout=60)
@@ -176,5 +172,3 @@ def test_functions_share_the_unreserved_concurrency(tmp_path, name):
         with Load(cluster, other, 8, sleep=0) as load:
             until(lambda: load.throttles, "more than 100 requests a second")
         assert {reason for _, reason in load.throttles} == {"FunctionInvocationRateLimitExceeded"}
-    finally:
-        cluster.stop()

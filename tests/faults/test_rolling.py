@@ -10,10 +10,9 @@ from support.rolling import ROLES, create_functions, restart_under_load
 
 @pytest.fixture(scope="module")
 def three(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("rolling"), controllers=3, workers=2, gateways=2).start()
-    create_functions(cluster)
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("rolling"), controllers=3, workers=2, gateways=2) as cluster:
+        create_functions(cluster)
+        yield cluster
 
 
 @pytest.mark.parametrize("role", ["worker", "gateway", "controller"])

@@ -46,10 +46,9 @@ class Load(Threads):
 def pair(tmp_path_factory):
     # Neither worker has memory for a sandbox for every client: the load needs both.
     memory = ["--memory-mib", "1024"]
-    cluster = Cluster(tmp_path_factory.mktemp("pair"), controllers=1, workers=2, gateways=1, extra=memory).start()
-    create(cluster.client(), "load", {"app.py": APP}, Timeout=10)
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("pair"), controllers=1, workers=2, gateways=1, extra=memory) as cluster:
+        create(cluster.client(), "load", {"app.py": APP}, Timeout=10)
+        yield cluster
 
 
 def both_work(cluster, load):

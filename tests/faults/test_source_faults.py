@@ -139,12 +139,9 @@ def kafka(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory, kafka):
-    path = tmp_path_factory.mktemp("sources")
-    options = path / "options.toml"
-    options.write_text(f'[gateway.brokers]\nsoak = {{ address = "127.0.0.1:{kafka.port}" }}\n' if kafka else "")
-    cluster = Cluster(path, 3, 2, 2, extra=["--options", str(options)]).start()
-    yield cluster
-    cluster.stop()
+    options = f'[gateway.brokers]\nsoak = {{ address = "127.0.0.1:{kafka.port}" }}\n' if kafka else ""
+    with Cluster(tmp_path_factory.mktemp("sources"), 3, 2, 2, options=options) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="module")

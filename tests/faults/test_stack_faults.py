@@ -72,9 +72,8 @@ def template():
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("stacks"), controllers=3, workers=2, gateways=3).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("stacks"), controllers=3, workers=2, gateways=3) as cluster:
+        yield cluster
 
 
 class Killer:

@@ -105,18 +105,14 @@ def test_a_server_with_a_private_ca_is_trusted_only_with_that_ca(npm, tmp_path):
             assert check("--dynamodb", url, *ca)[:2] == (1, {"connection": "FAILED"})
         assert "no valid certificate" in check("--dynamodb", url, "--ca", npm / "server.key")[2]
 
-        options = tmp_path / "options.toml"
-        options.write_text(f'[gateway.endpoints.dynamodb]\n{ENDPOINT.replace(URL, url)}ca = "{npm}/ca.crt"\n')
-        cluster = Cluster(tmp_path / "cluster", extra=["--options", str(options)]).start()
-        try:
+        options = f'[gateway.endpoints.dynamodb]\n{ENDPOINT.replace(URL, url)}ca = "{npm}/ca.crt"\n'
+        with Cluster(tmp_path / "cluster", options=options) as cluster:
             cluster.client(service="dynamodb").create_table(
                 TableName="over-tls",
                 BillingMode="PAY_PER_REQUEST",
                 AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
                 KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
             )
-        finally:
-            cluster.stop()
         keys = {"aws_access_key_id": KEY, "aws_secret_access_key": SECRET}
         direct = boto3.client("dynamodb", "us-east-1", endpoint_url=url, verify=str(npm / "ca.crt"), **keys)
         assert direct.list_tables()["TableNames"] == ["over-tls"]

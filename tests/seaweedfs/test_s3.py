@@ -45,13 +45,10 @@ from support.stacks import Services, Stack, create_shared
 def cluster(hosts, node_tools, tmp_path_factory):
     # The hosts cannot reach a package registry.
     venv(SAM)
-    folder = tmp_path_factory.mktemp("cluster")
-    options = folder / "options.toml"
-    options.write_text(f'[gateway]\ns3_events_token = "of-the-server"\n[gateway.endpoints.s3]\n{ENDPOINT}')
+    options = f'[gateway]\ns3_events_token = "of-the-server"\n[gateway.endpoints.s3]\n{ENDPOINT}'
     with hosts.inside("A"):
-        cluster = Cluster(folder, extra=["--options", str(options)]).start()
-        yield cluster
-        cluster.stop()
+        with Cluster(tmp_path_factory.mktemp("cluster"), options=options) as cluster:
+            yield cluster
 
 
 @pytest.fixture(scope="module")

@@ -5,7 +5,7 @@ import pathlib
 import subprocess
 import zlib
 
-from support.harness import HEARTH, RUNTIMES, Cluster, until
+from support.harness import Cluster, until
 
 SEGMENT_MAGIC = b"HSEG0001"
 
@@ -36,25 +36,13 @@ def wait_until_uploaded(marker, cluster):
     """Waits until a log event or record is on a worker's disk and in the blob store. Only then does the absence of a
     secret prove anything."""
     for pattern in ("worker-*/logs", "controller-*/blobs"):
-        places = list((cluster.data_dir / "data").glob(pattern))
+        places = list((cluster.data).glob(pattern))
         assert places, pattern
         until(lambda: holders(marker, *places), f"{marker} is in {pattern}", every=0.2)
 
 
-def restored(data, tmp_path, **environment):
+def restored(data, tmp_path):
+    """Starts a cluster on the directory that `hearth restore` has written."""
     cluster = Cluster(tmp_path / f"run-{data.name}")
-    cluster.command = lambda: [
-        str(HEARTH),
-        "up",
-        "--data-dir",
-        str(data),
-        "--listen",
-        "127.0.0.1:0",
-        "--network",
-        "isolated",
-        "--ready-file",
-        str(cluster.ready_file),
-        "--runtimes-dir",
-        str(RUNTIMES),
-    ]
+    cluster.data = data
     return cluster.start()

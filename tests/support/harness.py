@@ -86,7 +86,7 @@ def zipped(files):
 
 
 class Cluster:
-    """One `hearth up`."""
+    """One `hearth up`, which runs during a `with` block. `options` is the text of its options file."""
 
     def __init__(
         self,
@@ -99,6 +99,7 @@ class Cluster:
         executable=HEARTH,
         runtimes=RUNTIMES,
         installs_runtimes=False,
+        options=None,
     ):
         self.data_dir = pathlib.Path(data_dir)
         self.executable = executable
@@ -106,6 +107,12 @@ class Cluster:
         self.ready_file = self.data_dir / "ready.json"
         self.shape = (controllers, workers, gateways)
         self.extra = list(extra)
+        # The nodes' data, which `--data-dir` names. The log and the options are beside it.
+        self.data = self.data_dir / "data"
+        if options is not None:
+            self.data_dir.mkdir(parents=True, exist_ok=True)
+            (self.data_dir / "options.toml").write_text(options)
+            self.extra += ["--options", str(self.data_dir / "options.toml")]
         # Tests share the runtimes, and some need one to be missing.
         if not installs_runtimes:
             self.extra.append("--no-runtime-install")
@@ -113,13 +120,19 @@ class Cluster:
         self.network = network
         self.process = None
 
+    def __enter__(self):
+        return self if self.process else self.start()
+
+    def __exit__(self, *_):
+        self.stop()
+
     def command(self):
         controllers, workers, gateways = self.shape
         return [
             str(self.executable),
             "up",
             "--data-dir",
-            str(self.data_dir / "data"),
+            str(self.data),
             "--listen",
             "127.0.0.1:0",
             "--controllers",
@@ -165,7 +178,7 @@ class Cluster:
 
     @property
     def master_key_file(self):
-        return self.data_dir / "data" / "master.key"
+        return self.data / "master.key"
 
     def nodes(self, role):
         return [node for node in self.info["nodes"] if node["role"] == role]
@@ -277,11 +290,8 @@ class Cluster:
 def running(*shape, **options):
     """A cluster for a program that is no test. Its data is on the disk of the checkout, as /tmp may be memory."""
     with tempfile.TemporaryDirectory(prefix="cluster-", dir=ROOT / "target") as data:
-        cluster = Cluster(data, *shape, **options).start()
-        try:
+        with Cluster(data, *shape, **options) as cluster:
             yield cluster
-        finally:
-            cluster.stop()
 
 
 class Threads:
@@ -361,7 +371,7 @@ def invoke(client, name, payload=None, **members):
 
 def hearth(cluster, *command, check=True):
     done = subprocess.run(
-        [str(HEARTH), *map(str, command), "--data-dir", str(cluster.data_dir / "data")],
+        [str(HEARTH), *map(str, command), "--data-dir", str(cluster.data)],
         capture_output=True,
         text=True,
         timeout=60,
@@ -373,7 +383,7 @@ def hearth(cluster, *command, check=True):
 def under_exec(cluster, *command, **options):
     """Runs a command under `hearth exec`, without any of AWS's variables."""
     env = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
-    words = [HEARTH, "exec", "--data-dir", cluster.data_dir / "data", "--", *command]
+    words = [HEARTH, "exec", "--data-dir", cluster.data, "--", *command]
     return subprocess.run(list(map(str, words)), env=env, capture_output=True, text=True, timeout=300, **options)
 
 

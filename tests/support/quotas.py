@@ -5,7 +5,7 @@ import time
 
 import botocore.exceptions
 
-from support.harness import Cluster, Threads, create, invoke, until
+from support.harness import Threads, create, invoke, until
 
 CONCURRENCY = "ReservedFunctionConcurrentInvocationLimitExceeded"
 RATE = "ReservedFunctionInvocationRateLimitExceeded"
@@ -21,13 +21,6 @@ def handler(event, context):
 
 def now():
     return time.clock_gettime(time.CLOCK_MONOTONIC)
-
-
-def start(path, options, extra=(), **shape):
-    path.mkdir(parents=True, exist_ok=True)
-    file = path / "options.toml"
-    file.write_text(options)
-    return Cluster(path / "c", extra=["--options", str(file), *extra], **shape).start()
 
 
 class Load(Threads):

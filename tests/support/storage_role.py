@@ -21,7 +21,7 @@ class StorageNode:
     def spawn(self, **changes):
         """Starts the process without waiting for it. `changes` replace options."""
         cluster, token = self.cluster, self.cluster.data_dir / "storage.token"
-        plan = json.loads((cluster.data_dir / "data" / "cluster.json").read_text())
+        plan = json.loads((cluster.data / "cluster.json").read_text())
         if not token.exists():
             token.write_text(hearth(cluster, "token", "create", "--role", "storage").stdout)
         options = {

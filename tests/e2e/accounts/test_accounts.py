@@ -21,9 +21,8 @@ INVALID_KEY = ("InvalidClientTokenId", "UnrecognizedClientException")
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("accounts")).start().with_role()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("accounts")) as cluster:
+        yield cluster.with_role()
 
 
 @pytest.fixture(scope="module")
@@ -435,7 +434,7 @@ def test_deletion_needs_the_name_and_removes_the_data(cluster):
 
 def test_deletion_leaves_no_resources_and_keeps_those_of_other_accounts(cluster):
     """No key works for a deleted account, so the test looks at the stores themselves."""
-    data, [controller] = cluster.data_dir / "data", cluster.nodes("controller")
+    data, [controller] = cluster.data, cluster.nodes("controller")
 
     def has_rows(path, account):
         with contextlib.closing(sqlite3.connect(f"file:{data / path}?mode=ro", uri=True)) as database:

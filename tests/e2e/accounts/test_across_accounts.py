@@ -20,9 +20,8 @@ OK = {"app.py": "def handler(event, context):\n    return {'statusCode': 200, 'b
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("across")).start().with_role()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("across")) as cluster:
+        yield cluster.with_role()
 
 
 @pytest.fixture(scope="module")

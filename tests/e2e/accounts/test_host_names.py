@@ -19,11 +19,10 @@ PAGE = "def handler(event, context):\n    return {{'statusCode': 200, 'body': {!
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("hosts")
-    (folder / "options.toml").write_text(f'[gateway]\nnames = ["{ALIAS}"]\n')
-    cluster = Cluster(folder, extra=["--domain", DOMAIN, "--options", str(folder / "options.toml")]).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(
+        tmp_path_factory.mktemp("hosts"), extra=["--domain", DOMAIN], options=f'[gateway]\nnames = ["{ALIAS}"]\n'
+    ) as cluster:
+        yield cluster
 
 
 class Site:

@@ -30,11 +30,8 @@ EVICTED, SHED = "hearth_gateway_evicted_connections_total", "hearth_gateway_shed
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    path = tmp_path_factory.mktemp("resources")
-    (path / "options.toml").write_text(OPTIONS)
-    cluster = Cluster(path, extra=["--options", str(path / "options.toml")]).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("resources"), options=OPTIONS) as cluster:
+        yield cluster
 
 
 def with_function(account):

@@ -26,9 +26,8 @@ def handler(event, context):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("sockets"), gateways=2).start().with_role()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("sockets"), gateways=2) as cluster:
+        yield cluster.with_role()
 
 
 def test_a_client_talks_to_functions_and_they_to_it(cluster):

@@ -42,15 +42,12 @@ def rabbit(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory, kafka, rabbit):
-    path = tmp_path_factory.mktemp("brokers")
-    options = path / "options.toml"
-    options.write_text(
+    options = (
         f'[gateway.brokers]\norders = {{ address = "127.0.0.1:{kafka.port}" }}\n'
         f'"arn:aws:mq:*" = {{ address = "amqp://127.0.0.1:{rabbit.port}" }}\n'
     )
-    cluster = Cluster(path, gateways=2, extra=["--options", str(options)]).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("brokers"), gateways=2, options=options) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="module")

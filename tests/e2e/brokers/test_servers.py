@@ -40,21 +40,19 @@ def server(command, folder, **variables):
 @contextlib.contextmanager
 def cluster_with(folder, service, port, key):
     """A cluster with a server for one service, and a client that goes to this server directly."""
-    url, options = f"http://127.0.0.1:{port}", folder / "options.toml"
-    options.write_text(
+    url = f"http://127.0.0.1:{port}"
+    options = (
         f'[gateway]\ns3_events_token = "{TOKEN}"\n'
         f'[gateway.endpoints.{service}]\nurl = "{url}"\naccess_key_id = "{key}"\nsecret_access_key = "{SECRET}"\n'
     )
-    cluster = Cluster(folder / "cluster", extra=["--options", str(options)]).start().with_role()
-    try:
+    with Cluster(folder / "cluster", options=options) as cluster:
+        cluster.with_role()
         yield (
             cluster,
             lambda key: boto3.client(
                 service, "us-east-1", endpoint_url=url, aws_access_key_id=key, aws_secret_access_key=SECRET
             ),
         )
-    finally:
-        cluster.stop()
 
 
 def test_each_write_has_one_event_wherever_it_arrives(tmp_path):

@@ -31,16 +31,15 @@ PACKS = {kind: installed(kind) for kind in ("python", "nodejs")}
 def applications(tmp_path_factory):
     if not all(PACKS.values()):
         pytest.skip("the applications need a runtime of Python and one of Node.js")
-    cluster = Cluster(tmp_path_factory.mktemp("applications")).start()
-    s3 = cluster.client(service="s3", s3={"addressing_style": "path"})
-    s3.create_bucket(Bucket=BUCKET)
-    for key in {key for text in TEMPLATES.values() for key in re.findall(rf"s3://{BUCKET}/(\S+\.zip)", text)}:
-        kind, handler = key.removesuffix(".zip").split("/")
-        module, name = handler.split(".")
-        file, code = (f"{module}.py", PYTHON) if kind == "python" else (f"{module}.js", NODE)
-        s3.put_object(Bucket=BUCKET, Key=key, Body=zipped({file: code.format(name=name)}))
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("applications")) as cluster:
+        s3 = cluster.client(service="s3", s3={"addressing_style": "path"})
+        s3.create_bucket(Bucket=BUCKET)
+        for key in {key for text in TEMPLATES.values() for key in re.findall(rf"s3://{BUCKET}/(\S+\.zip)", text)}:
+            kind, handler = key.removesuffix(".zip").split("/")
+            module, name = handler.split(".")
+            file, code = (f"{module}.py", PYTHON) if kind == "python" else (f"{module}.js", NODE)
+            s3.put_object(Bucket=BUCKET, Key=key, Body=zipped({file: code.format(name=name)}))
+        yield cluster
 
 
 def template(name):

@@ -81,8 +81,7 @@ def test_a_narrow_user_deploys_with_sam_and_the_root_cannot_change_the_transform
 
 
 def test_no_account_shadows_the_transform_or_signs_in_as_the_platform(tmp_path):
-    cluster = Cluster(tmp_path, extra=["--auth", "any"]).start()
-    try:
+    with Cluster(tmp_path, extra=["--auth", "any"]) as cluster:
         for account in ("111111111111", "222222222222"):
             functions, formation = (signed(cluster, service, account) for service in ("lambda", "cloudformation"))
             for name in (NAME, FUNCTION):
@@ -97,8 +96,6 @@ def test_no_account_shadows_the_transform_or_signs_in_as_the_platform(tmp_path):
         ]:
             with pytest.raises(ClientError, match="reserved for the platform"):
                 getattr(signed(cluster, service, PLATFORM), operation)()
-    finally:
-        cluster.stop()
 
 
 def test_a_stack_does_not_take_over_the_macro_of_another(cluster, client, name):

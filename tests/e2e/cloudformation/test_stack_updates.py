@@ -104,14 +104,11 @@ def exercise(api, number, case):
 def results(tmp_path_factory):
     """The steps mostly wait, so all types take them at once. The cluster is their own, because retained resources
     stay."""
-    cluster = Cluster(tmp_path_factory.mktemp("updates")).start()
-    try:
+    with Cluster(tmp_path_factory.mktemp("updates")) as cluster:
         api = Services(cluster)
         create_shared(api)
         with concurrent.futures.ThreadPoolExecutor(10) as pool:
             yield {kind: pool.submit(exercise, api, number, CASES[kind]) for number, kind in enumerate(SELECTED)}
-    finally:
-        cluster.stop()
 
 
 @pytest.mark.parametrize("kind", SELECTED)

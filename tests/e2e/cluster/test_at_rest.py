@@ -74,16 +74,11 @@ def write_markers(cluster):
 
 
 def test_no_controller_and_no_backup_has_tenants_data_in_plain_text(tmp_path):
-    options = tmp_path / "options.toml"
-    options.write_text("[controller.raft]\nsnapshot_every = 10\n")
-    cluster = Cluster(tmp_path / "c", extra=["--options", str(options)]).start()
-    file, data = tmp_path / "backup.tar", cluster.data_dir / "data"
-    try:
+    with Cluster(tmp_path / "c", options="[controller.raft]\nsnapshot_every = 10\n") as cluster:
+        file, data = tmp_path / "backup.tar", cluster.data
         write_markers(cluster)
         until(lambda: list(data.glob("controller-*/raft/snapshots/*.snap")), "a snapshot is written")
         hearth(cluster, "backup", file)
-    finally:
-        cluster.stop()
     controller = data / "controller-1"
     cluster_id = json.loads((data / "cluster.json").read_text())["cluster_id"]
     assert holders(cluster_id, file) and holders(cluster_id, controller), "the search finds plain text"
@@ -104,19 +99,13 @@ def test_no_controller_and_no_backup_has_tenants_data_in_plain_text(tmp_path):
     with pytest.raises(SystemExit, match="encrypted with another key"):
         restored(new, tmp_path)
     shutil.copy(data / "master.key", new)
-    again = restored(new, tmp_path)
-    try:
+    with restored(new, tmp_path) as again:
         assert MARKER in again.client(service="scheduler", retries=4).get_schedule(Name="s")["Target"]["Input"]
-    finally:
-        again.stop()
     assert holders(MARKER, new / "controller-1") == []
 
 
 def test_open_sign_up_does_not_stop_deployments_or_deletions(tmp_path):
-    options = tmp_path / "options.toml"
-    options.write_text('[controller.raft]\nstate_bytes = "1MiB"\n')
-    cluster = Cluster(tmp_path / "c", extra=["--options", str(options)]).start()
-    try:
+    with Cluster(tmp_path / "c", options='[controller.raft]\nstate_bytes = "1MiB"\n') as cluster:
         cognito, pool, app = user_pool(cluster)
         names = ("name", "given_name", "family_name", "middle_name", "nickname", "profile", "picture", "website")
         attributes = [{"Name": name, "Value": "x" * 2_000} for name in names]
@@ -140,5 +129,3 @@ def test_open_sign_up_does_not_stop_deployments_or_deletions(tmp_path):
         for number in range(3):
             cognito.admin_delete_user(UserPoolId=pool, Username=f"user-{number}")
         sign_up("later")
-    finally:
-        cluster.stop()

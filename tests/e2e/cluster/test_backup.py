@@ -4,7 +4,6 @@ import base64
 import hashlib
 import json
 import os
-import pathlib
 import random
 import shutil
 import signal
@@ -14,6 +13,7 @@ import threading
 
 import pytest
 
+from support import at_rest
 from support.harness import HEARTH, ROLE, Cluster, active, create, invoke, until, zipped
 from support.members import Joining, controllers, roles
 
@@ -94,25 +94,6 @@ def make_functions(client):
     return names[:5]
 
 
-def start_restored(data, tmp_path):
-    restored = Cluster(tmp_path / "restored-run")
-    restored.command = lambda: [
-        str(HEARTH),
-        "up",
-        "--data-dir",
-        str(data),
-        "--listen",
-        "127.0.0.1:0",
-        "--network",
-        "isolated",
-        "--ready-file",
-        str(restored.ready_file),
-        "--runtimes-dir",
-        str(pathlib.Path(os.environ.get("HEARTH_RUNTIMES", HEARTH.parents[1] / "runtimes"))),
-    ]
-    return restored.start()
-
-
 def test_a_restore_has_all_that_was_acknowledged_before_the_backup(tmp_path):
     cluster = Cluster(tmp_path / "c", controllers=3, workers=2, gateways=1).start()
     file = tmp_path / "backup.tar"
@@ -148,7 +129,7 @@ def test_a_restore_has_all_that_was_acknowledged_before_the_backup(tmp_path):
     new_id = json.loads((data / "cluster.json").read_text())["cluster_id"]
     assert new_id != old_id, "nodes of the old cluster cannot mix with the new"
     shutil.copy(tmp_path / "master.key", data)
-    restored = start_restored(data, tmp_path)
+    restored = at_rest.restored(data, tmp_path)
     joining = []
     try:
         client = restored.client()
@@ -182,9 +163,8 @@ def test_a_restore_has_all_that_was_acknowledged_before_the_backup(tmp_path):
 
 
 def test_an_invalid_backup_is_rejected_with_one_line(tmp_path):
-    cluster = Cluster(tmp_path / "c").start()
-    file = tmp_path / "backup.tar"
-    try:
+    with Cluster(tmp_path / "c") as cluster:
+        file = tmp_path / "backup.tar"
         client = cluster.client()
         create(client, "f", {"app.py": CODE.format(name="f"), "filler": os.urandom(300_000)})
         hearth("backup", file, "--data-dir", tmp_path / "c" / "data")
@@ -196,8 +176,6 @@ def test_an_invalid_backup_is_rejected_with_one_line(tmp_path):
         )
         assert names[:2] == ["manifest.json", "metadata.json"] and names[-1] == "digest.sha256", names
         assert {name.split("/")[0] for name in set(names) & set(again)} >= {"storage", "messages", "blobs"}
-    finally:
-        cluster.stop()
     good = file.read_bytes()
     assert hashlib.sha256(good[:-2048]).hexdigest().encode() in good[-2048:]
 
@@ -228,23 +206,22 @@ def test_an_invalid_backup_is_rejected_with_one_line(tmp_path):
 
 
 def test_a_backup_that_is_interrupted_leaves_nothing(tmp_path):
-    cluster = Cluster(tmp_path / "c").start()
-    data, file = tmp_path / "c" / "data", tmp_path / "backup.tar"
+    with Cluster(tmp_path / "c") as cluster:
+        data, file = tmp_path / "c" / "data", tmp_path / "backup.tar"
 
-    def left():
-        return [path for path in tmp_path.iterdir() if path.name.startswith(file.name)]
+        def left():
+            return [path for path in tmp_path.iterdir() if path.name.startswith(file.name)]
 
-    def begun(number):
-        # Whoever started these tests may have had them ignore the signal, and children inherit that.
-        process = subprocess.Popen(
-            [str(HEARTH), "backup", str(file), "--data-dir", str(data)],
-            stderr=subprocess.DEVNULL,
-            preexec_fn=lambda: signal.signal(number, signal.SIG_DFL),
-        )
-        until(lambda: left() or process.poll() is not None, "the backup writes or ends")
-        return process if process.poll() is None else None
+        def begun(number):
+            # Whoever started these tests may have had them ignore the signal, and children inherit that.
+            process = subprocess.Popen(
+                [str(HEARTH), "backup", str(file), "--data-dir", str(data)],
+                stderr=subprocess.DEVNULL,
+                preexec_fn=lambda: signal.signal(number, signal.SIG_DFL),
+            )
+            until(lambda: left() or process.poll() is not None, "the backup writes or ends")
+            return process if process.poll() is None else None
 
-    try:
         create(cluster.client(), "f", {"app.py": CODE.format(name="f")})
         # Who reads the code waits for ever: nobody writes into the pipe.
         digest = base64.b64decode(cluster.client().get_function_configuration(FunctionName="f")["CodeSha256"]).hex()
@@ -257,8 +234,6 @@ def test_a_backup_that_is_interrupted_leaves_nothing(tmp_path):
             process.send_signal(number)
             assert process.wait(30) == 128 + number
             assert left() == []
-    finally:
-        cluster.stop()
 
 
 def test_a_disaster_is_recovered_from_with_the_same_cluster_id(tmp_path):
@@ -283,11 +258,8 @@ def test_a_disaster_is_recovered_from_with_the_same_cluster_id(tmp_path):
     # The worker's data dir of before the disaster is used again. What it had started ends a moment after it, and files
     # go meanwhile.
     until(copied, "the worker's data dir is copied")
-    restored = start_restored(data, tmp_path)
-    try:
+    with at_rest.restored(data, tmp_path) as restored:
         client = restored.client()
         assert invoke(client, "f")[1] == "f"
         create(client, "g", {"app.py": CODE.format(name="a new g")})
         assert invoke(client, "g")[1] == "a new g"
-    finally:
-        restored.stop()

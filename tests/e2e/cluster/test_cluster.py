@@ -17,9 +17,8 @@ APP = "def handler(event, context):\n    return ['{tag}', event]\n"
 
 @pytest.fixture(scope="module")
 def three(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("three"), controllers=3, workers=2, gateways=2).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("three"), controllers=3, workers=2, gateways=2) as cluster:
+        yield cluster
 
 
 class Load(Threads):
@@ -251,16 +250,13 @@ def test_everything_is_there_after_every_process_was_killed(three):
 
 
 def test_nothing_is_left_after_a_stop(tmp_path):
-    cluster = Cluster(tmp_path / "c", controllers=1, workers=2, gateways=1).start()
-    client = cluster.client()
-    create(client, "one", {"app.py": APP.format(tag="one")})
-    assert invoke(client, "one", 1)[1] == ["one", 1]
-    pids = [node["pid"] for node in cluster.info["nodes"]]
-    cluster.process.send_signal(signal.SIGINT)
-    try:
+    with Cluster(tmp_path / "c", controllers=1, workers=2, gateways=1) as cluster:
+        client = cluster.client()
+        create(client, "one", {"app.py": APP.format(tag="one")})
+        assert invoke(client, "one", 1)[1] == ["one", 1]
+        pids = [node["pid"] for node in cluster.info["nodes"]]
+        cluster.process.send_signal(signal.SIGINT)
         cluster.process.wait(60)  # `stop` ends a slow one with a second signal, which is no orderly end
-    finally:
-        cluster.stop()
     assert not any(alive(pid) for pid in pids)
     assert cluster.process.returncode == 0
     with open("/proc/self/mountinfo") as mounts:
@@ -274,8 +270,7 @@ def test_a_full_disk_rejects_code_and_corrupts_nothing(tmp_path):
     disk.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=96m", "hearth-test", str(disk)], check=True)
     try:
-        cluster = Cluster(disk / "c").start()
-        try:
+        with Cluster(disk / "c") as cluster:
             client = cluster.client()
             create(client, "before", {"app.py": APP.format(tag="before")})
             free = lambda: os.statvfs(disk).f_bavail * os.statvfs(disk).f_frsize
@@ -292,15 +287,12 @@ def test_a_full_disk_rejects_code_and_corrupts_nothing(tmp_path):
             assert invoke(client, "before", 1)[1] == ["before", 1]
             create(client, "after", {"app.py": APP.format(tag="after"), "data": os.urandom(4 << 20)})
             assert invoke(client, "after", 1)[1] == ["after", 1]
-        finally:
-            cluster.stop()
     finally:
         subprocess.run(["umount", "-l", str(disk)], check=False)
 
 
 def test_idle_sandboxes_give_way_when_the_memory_is_full(tmp_path):
-    cluster = Cluster(tmp_path, extra=["--memory-mib", "512"]).start()
-    try:
+    with Cluster(tmp_path, extra=["--memory-mib", "512"]) as cluster:
         client = cluster.client()
         for n in range(9):
             create(client, f"f{n}", {"app.py": APP.format(tag=n)})
@@ -308,5 +300,3 @@ def test_idle_sandboxes_give_way_when_the_memory_is_full(tmp_path):
             assert invoke(client, f"f{n}", 1)[1] == [str(n), 1]
             # Without memory it would wait for 30 s.
             assert time.monotonic() - begin < 25, f"function {n} waited for memory"
-    finally:
-        cluster.stop()

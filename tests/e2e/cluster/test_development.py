@@ -56,7 +56,7 @@ def test_check_names_each_difference_with_its_line(tmp_path):
 @contextlib.contextmanager
 def session(cluster, *command, ready, end=signal.SIGINT):
     """Runs a command until the block ends. The block starts when the command has printed `ready`."""
-    words = [str(word) for word in [HEARTH, *command, "--data-dir", cluster.data_dir / "data"]]
+    words = [str(word) for word in [HEARTH, *command, "--data-dir", cluster.data]]
     with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as process:
         try:
             assert any(ready in line for line in process.stdout)

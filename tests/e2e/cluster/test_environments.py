@@ -15,12 +15,11 @@ APP = {"app.py": "import os\ndef handler(event, context):\n    return os.environ
 
 def test_no_disk_and_no_backup_has_them_in_clear(tmp_path):
     # A snapshot after each few commands, so that there is one.
-    options = tmp_path / "options.toml"
-    options.write_text("[controller.raft]\nsnapshot_every = 5\nkeep_applied = 2\n")
-    cluster = Cluster(tmp_path / "c", controllers=3, workers=1, extra=["--options", str(options)]).start()
-    file = tmp_path / "backup.tar"
-    data = cluster.data_dir / "data"
-    try:
+    with Cluster(
+        tmp_path / "c", controllers=3, workers=1, options="[controller.raft]\nsnapshot_every = 5\nkeep_applied = 2\n"
+    ) as cluster:
+        file = tmp_path / "backup.tar"
+        data = cluster.data
         client, iam = cluster.client(), cluster.client(service="iam")
         iam.create_user(UserName="u")
         key = iam.create_access_key(UserName="u")["AccessKey"]
@@ -38,17 +37,12 @@ def test_no_disk_and_no_backup_has_them_in_clear(tmp_path):
         subprocess.run([HEARTH, "backup", file, "--data-dir", data], check=True, capture_output=True)
         assert holders("cluster_id", file) and holders("cluster_id", data), "this search finds plain text"
         assert holders(MARKER, data, file) == [] and holders(key["SecretAccessKey"], data, file) == []
-    finally:
-        cluster.stop()
     assert holders(MARKER, data) == [] and holders(key["SecretAccessKey"], data) == []
 
     subprocess.run([HEARTH, "restore", file, "--data-dir", tmp_path / "with"], check=True, capture_output=True)
     shutil.copy(data / "master.key", tmp_path / "with")
-    again = restored(tmp_path / "with", tmp_path)
-    try:
+    with restored(tmp_path / "with", tmp_path) as again:
         assert invoke(again.client(), "f")[1] == f"{MARKER}-2"
-    finally:
-        again.stop()
 
 
 def test_the_key_may_be_one_that_a_key_service_sealed(tmp_path, monkeypatch):
@@ -62,12 +56,9 @@ def test_the_key_may_be_one_that_a_key_service_sealed(tmp_path, monkeypatch):
         monkeypatch.setenv("HEARTH_KMS_URL", services.url)
         monkeypatch.setenv("HEARTH_KMS_ACCESS_KEY_ID", "000000000000")
         monkeypatch.setenv("HEARTH_KMS_SECRET_ACCESS_KEY", "secret")
-        cluster = Cluster(tmp_path / "c").start()
-        try:
+        with Cluster(tmp_path / "c") as cluster:
             create(cluster.client(), "f", APP, Environment=variables)
             assert invoke(cluster.client(), "f")[1] == MARKER
-        finally:
-            cluster.stop()
         assert holders(MARKER, tmp_path / "c" / "data") == [] and not cluster.master_key_file.exists()
         # The same key is opened again.
         cluster.start()

@@ -13,13 +13,10 @@ FUNCTION_TIMEOUT = 30
 
 @pytest.fixture(scope="module")
 def seven_nodes(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("guarantees"), controllers=3, workers=2, gateways=2).start()
-    try:
+    with Cluster(tmp_path_factory.mktemp("guarantees"), controllers=3, workers=2, gateways=2) as cluster:
         failover.create_written_function(cluster)
         rolling.create_functions(cluster)
         yield cluster
-    finally:
-        cluster.stop()
 
 
 @pytest.fixture

@@ -33,9 +33,7 @@ def start(tmp_path):
     def start(options="", workers=1):
         # With one node of each role, they would share a process.
         shape = {"gateways": 2, "workers": workers}
-        file = tmp_path / "options.toml"
-        file.write_text(options)
-        started.append(Cluster(tmp_path / "c", extra=["--options", str(file)], **shape).start())
+        started.append(Cluster(tmp_path / "c", options=options, **shape).start())
         return started[0]
 
     yield start
@@ -48,7 +46,7 @@ class Disk:
 
     def __init__(self, cluster, id):
         self.cluster, self.id = cluster, id
-        self.dir = cluster.data_dir / "data" / f"worker-{id}"
+        self.dir = cluster.data / f"worker-{id}"
         self.aside = cluster.data_dir / f"aside-{id}"
 
     def node(self):
@@ -231,7 +229,7 @@ def test_lost_segments_stop_neither_the_bill_nor_a_backup(start, tmp_path):
     [disk] = disks(cluster)
     hearth(cluster, "drain", disk.id, "--wait")
     disk.lose()
-    for path in (cluster.data_dir / "data").glob("controller-1/blobs/??/*"):
+    for path in (cluster.data).glob("controller-1/blobs/??/*"):
         if path.read_bytes().startswith(b"HSEG"):
             path.write_bytes(b"damaged")
     assert billed(cluster) == 0
@@ -277,7 +275,7 @@ def test_a_flood_of_audit_events_costs_another_account_none(start):
 def segments(cluster):
     """The uncompressed bodies of the segments in the blob store."""
     bodies = []
-    for path in (cluster.data_dir / "data").glob("controller-1/blobs/??/*"):
+    for path in (cluster.data).glob("controller-1/blobs/??/*"):
         content = path.read_bytes()
         if content.startswith(b"HSEG"):
             bodies.append(zlib.decompress(content[12 + int.from_bytes(content[8:12]) :]))

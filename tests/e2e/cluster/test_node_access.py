@@ -114,8 +114,7 @@ def call(node, pem, rpc, message=b""):
 def site(tmp_path_factory):
     """Worker 101 may run the function `private`, and worker 102 may not."""
     extra = ["--worker-label", "101:gpu=yes", "--worker-label", "101:reserved-for=000000000000"]
-    cluster = Cluster(tmp_path_factory.mktemp("access"), controllers=1, workers=2, gateways=1, extra=extra).start()
-    try:
+    with Cluster(tmp_path_factory.mktemp("access"), controllers=1, workers=2, gateways=1, extra=extra) as cluster:
         client = cluster.client()
         cluster.with_role()
         provide(client, "gpu", PropagateTags=tags(gpu="yes"))
@@ -123,8 +122,6 @@ def site(tmp_path_factory):
         variables = {"Variables": {"SECRET": SECRET.decode()}}
         create(client, "private", app, CapacityProviderConfig=on("gpu"), Environment=variables)
         yield cluster
-    finally:
-        cluster.stop()
 
 
 def controller(site):

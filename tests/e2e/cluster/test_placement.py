@@ -7,10 +7,7 @@ WORKERS = 5
 
 
 def test_no_sandbox_is_evicted_while_other_workers_are_empty(tmp_path):
-    options = tmp_path / "options.toml"
-    options.write_text("[worker]\nmemory_mib = 1200\n")
-    cluster = Cluster(tmp_path / "c", workers=WORKERS, extra=["--options", str(options)]).start()
-    try:
+    with Cluster(tmp_path / "c", workers=WORKERS, options="[worker]\nmemory_mib = 1200\n") as cluster:
         client, names = cluster.client(), [f"f{n}" for n in range(8)]
         for name in names:
             create(client, name, {"app.py": APP}, wait=False, MemorySize=512, Timeout=30)
@@ -24,5 +21,3 @@ def test_no_sandbox_is_evicted_while_other_workers_are_empty(tmp_path):
             return sum(role == "worker" and node["sandboxes"] > 0 for (role, _), node in nodes(cluster).items())
 
         until(lambda: used_workers() > 2, "more workers than the first two holders of permits have sandboxes")
-    finally:
-        cluster.stop()

@@ -5,10 +5,9 @@ import re
 import pytest
 
 from support.accounts import create_account
-from support.harness import create, hearth, invoke, until
+from support.harness import Cluster, create, hearth, invoke, until
 from support.metrics import metric
 from support.principals import allow, create_user, is_denied, policy
-from support.quotas import start
 
 APP = {"app.py": "def handler(event, context): pass"}
 TRUST = {"Effect": "Allow", "Principal": {"Service": "lambda.amazonaws.com"}, "Action": "sts:AssumeRole"}
@@ -16,9 +15,8 @@ TRUST = {"Effect": "Allow", "Principal": {"Service": "lambda.amazonaws.com"}, "A
 
 @pytest.fixture
 def cluster(tmp_path):
-    cluster = start(tmp_path, "[worker]\nmemory_mib = 2048\n", workers=2)
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path, workers=2, options="[worker]\nmemory_mib = 2048\n") as cluster:
+        yield cluster
 
 
 def reserve(client, name, count, **members):
@@ -74,7 +72,7 @@ def test_an_unbacked_reservation_blocks_no_other_account_and_is_reported(cluster
     assert "huge has memory for 4 of its 500 reserved sandboxes, at 256 MB each" in top, top
     assert re.search(r"WARN +reservations .*small has memory for 4 of its 5 .*\n.*at least 512 MB", doctor), doctor
     assert metric(leader, "hearth_reservations_unbacked") == 2
-    log = cluster.data_dir / "data" / "logs" / f"controller-{leader['id']}.log"
+    log = cluster.data / "logs" / f"controller-{leader['id']}.log"
     until(lambda: log.read_text().count("is not backed by memory") == 2, "one warning for each function")
 
     version = client.publish_version(FunctionName="huge")["Version"]

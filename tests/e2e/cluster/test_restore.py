@@ -307,7 +307,7 @@ def destroy(cluster):
 
 def restore(backup, cluster, keys, env=None):
     """Restores a backup into the directory of a cluster that has not started yet, and returns the report."""
-    done = run("restore", backup, "--data-dir", cluster.data_dir / "data", env=env)
+    done = run("restore", backup, "--data-dir", cluster.data, env=env)
     assert done.returncode == 0, done.stderr
     (cluster.data_dir / "data/master.key").write_text(keys)
     return done.stdout.split("Not restored:")
@@ -336,7 +336,7 @@ def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup):
     start_messages(api)
     execution = start_timers(api)
     # The execution may wake up here while the file is written. `check_timers` shows that it sleeps in the backup.
-    done = run("backup", file, "--data-dir", old.data_dir / "data")
+    done = run("backup", file, "--data-dir", old.data)
     assert done.returncode == 0, done.stderr
     keys, destroyed = destroy(old), time.time()
 
@@ -389,12 +389,12 @@ def test_scheduled_backups_are_verified_retained_and_restored_from_a_bucket(tmp_
     vault = cleanup(Cluster(tmp_path / "vault")).start()
     s3, info = vault.client(service="s3"), vault.info
     (tmp_path / "secret").write_text(info["secret_access_key"])
-    (tmp_path / "options.toml").write_text(
+    options = (
         f'[controller.backup]\nevery = "2s"\nkeep = 2\n[controller.backup.s3]\nendpoint = "{info["endpoint"]}"\n'
         f'region = "us-east-1"\nbucket = "backups"\nprefix = "prod"\nallow_http = true\n'
         f'access_key_id = "{info["access_key_id"]}"\nsecret_access_key_file = "{tmp_path}/secret"\n'
     )
-    old = cleanup(Cluster(tmp_path / "old", extra=["--options", str(tmp_path / "options.toml")])).start()
+    old = cleanup(Cluster(tmp_path / "old", options=options)).start()
     api, [controller] = Services(old), old.nodes("controller")
     last_success = lambda: metric(controller, "hearth_backup_last_success_timestamp_seconds")
     until(lambda: metric(controller, "hearth_backup_failures_total"), "a backup without a bucket fails")

@@ -23,7 +23,7 @@ WORKER_PHASES = {"sandbox_start", "init", "invoke"}
 
 def page(cluster, node, path):
     """Status and text of a page of a node's admin port."""
-    nodes = json.loads((cluster.data_dir / "data" / "cluster.json").read_text())["nodes"]
+    nodes = json.loads((cluster.data / "cluster.json").read_text())["nodes"]
     admin = next(n["admin_addr"] for n in nodes if (n["role"].lower(), n["id"]) == (node["role"], node["id"]))
     try:
         with urllib.request.urlopen(f"http://{admin}{path}", timeout=30) as response:
@@ -86,8 +86,7 @@ def documented():
 
 @pytest.mark.slow
 def test_metrics_and_health_tell_the_truth(tmp_path):
-    cluster = Cluster(tmp_path, 3, 1, 1).start()
-    try:
+    with Cluster(tmp_path, 3, 1, 1) as cluster:
         client = cluster.client()
         create(client, "f", {"app.py": "def handler(e, c):\n    return e\n"})
         invoke(client, "f", 1)
@@ -136,8 +135,6 @@ def test_metrics_and_health_tell_the_truth(tmp_path):
                 assert page(cluster, gateway, "/healthz")[0] == 200
         until(lambda: page(cluster, gateway, "/readyz")[0] == 200, "ready again")
         until(lambda: invoke(client, "f", 3)[1] == 3, "serving again")
-    finally:
-        cluster.stop()
 
 
 class Collector(traces.Collector):

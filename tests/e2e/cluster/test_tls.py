@@ -36,7 +36,7 @@ def metrics(node):
 
 
 def cluster_id(cluster):
-    return json.loads((cluster.data_dir / "data" / "cluster.json").read_text())["cluster_id"]
+    return json.loads((cluster.data / "cluster.json").read_text())["cluster_id"]
 
 
 class Node:
@@ -75,11 +75,11 @@ def worker_toml(directory, cluster, id, tls, name=None, allow="false"):
 
 
 def token(cluster, *words):
-    return hearth("token", "create", "--data-dir", cluster.data_dir / "data", *words)
+    return hearth("token", "create", "--data-dir", cluster.data, *words)
 
 
 def status(cluster):
-    return hearth("status", "--data-dir", cluster.data_dir / "data").stdout
+    return hearth("status", "--data-dir", cluster.data).stdout
 
 
 def alive_workers(cluster):
@@ -132,9 +132,8 @@ class Proxy:
 
 @pytest.fixture(scope="module")
 def tls_cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("tls"), controllers=1, workers=1, gateways=2).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("tls"), controllers=1, workers=1, gateways=2) as cluster:
+        yield cluster
 
 
 @pytest.fixture
@@ -294,7 +293,7 @@ def test_a_forgotten_worker_gets_no_new_certificate(tmp_path):
     cluster = Cluster(tmp_path / "c", controllers=1, workers=2, gateways=1).start()
     worker = cluster.nodes("worker")[1]
     [controller] = cluster.nodes("controller")
-    data = cluster.data_dir / "data"
+    data = cluster.data
     # It would end as soon as it heard of it, so what it has is used by hand.
     os.kill(worker["pid"], signal.SIGSTOP)
     try:
@@ -332,7 +331,7 @@ def test_a_forgotten_worker_gets_no_new_certificate(tmp_path):
 
 
 def test_foreign_and_expired_nodes_are_rejected_with_the_reason(tls_cluster, tmp_path, nodes):
-    own, other = tls_cluster.data_dir / "data" / "ca", tmp_path / "other"
+    own, other = tls_cluster.data / "ca", tmp_path / "other"
     name = cluster_id(tls_cluster)
     assert hearth("ca", "init", "--dir", other, "--cluster-id", name).returncode == 0
     issue = lambda ca, out, *words: hearth("ca", "issue", "--ca", ca, "--role", "worker", "--out", out, *words)
@@ -344,7 +343,7 @@ def test_foreign_and_expired_nodes_are_rejected_with_the_reason(tls_cluster, tmp
     until(lambda: time.time() > issued + 2, "the certificate has expired")
     # Trusts the right CA, so that it is the controller that rejects.
     (tmp_path / "a" / "ca.pem").write_bytes((own / "ca.pem").read_bytes())
-    controller_log = (tls_cluster.data_dir / "data" / "logs" / "controller-1.log").read_text
+    controller_log = (tls_cluster.data / "logs" / "controller-1.log").read_text
     cases = [
         ("a", 170, name, "does not know the CA", "unknown CA"),
         ("b", 171, "elsewhere", "but this node belongs to the cluster `elsewhere`", None),
@@ -369,7 +368,7 @@ def test_a_node_without_a_certificate_does_not_start_beyond_loopback(tls_cluster
     # Plaintext to a cluster with TLS gets nowhere.
     plain = Node(tmp_path / "p", "worker", worker_toml(tmp_path / "p", tls_cluster, 181, 'mode = "off"'))
     nodes.append(plain)
-    log = tls_cluster.data_dir / "data" / "logs" / "controller-1.log"
+    log = tls_cluster.data / "logs" / "controller-1.log"
     until(lambda: "does not speak TLS" in log.read_text(), "the controller tells of plaintext")
     assert 181 not in alive_workers(tls_cluster)
 
@@ -380,7 +379,7 @@ def test_a_gateway_that_listens_everywhere_is_listed_where_it_is_reached(tls_clu
         "ca",
         "issue",
         "--ca",
-        tls_cluster.data_dir / "data" / "ca",
+        tls_cluster.data / "ca",
         "--role",
         "gateway",
         "--id",
@@ -403,7 +402,7 @@ def test_a_gateway_that_listens_everywhere_is_listed_where_it_is_reached(tls_clu
     nodes.append(gateway)
     listed = lambda: [
         node["addr"]
-        for node in json.loads(hearth("nodes", "--json", "--data-dir", tls_cluster.data_dir / "data").stdout)["nodes"]
+        for node in json.loads(hearth("nodes", "--json", "--data-dir", tls_cluster.data).stdout)["nodes"]
         if node["id"] == 290
     ]
     assert until(listed, f"the gateway is listed: {gateway.output()}") == [f"127.0.0.1:{port}"]
@@ -439,16 +438,12 @@ class Load:
 
 @pytest.mark.slow
 def test_certificates_are_renewed_under_load_without_a_failed_request(tmp_path):
-    cluster = Cluster(tmp_path / "c", controllers=3, workers=2, gateways=1, extra=["--certificate-life", "30s"]).start()
-    try:
+    with Cluster(tmp_path / "c", controllers=3, workers=2, gateways=1, extra=["--certificate-life", "30s"]) as cluster:
         client = cluster.client()
         create(client, "f", APP, Timeout=30)
         load = Load(cluster, "f")
         nodes = cluster.info["nodes"]
-        files = {
-            node["id"]: cluster.data_dir / "data" / f"{node['role']}-{node['id']}" / "tls" / "node.pem"
-            for node in nodes
-        }
+        files = {node["id"]: cluster.data / f"{node['role']}-{node['id']}" / "tls" / "node.pem" for node in nodes}
         begun = time.monotonic()
         first = {id: file.read_bytes() for id, file in files.items()}
         until(
@@ -469,20 +464,17 @@ def test_certificates_are_renewed_under_load_without_a_failed_request(tmp_path):
         until(lambda: invoke(client, "f", 1)[1] == 1, "invoked after the restart")
         assert all(metrics(node)["left"] > 0 for node in cluster.info["nodes"])
         create(client, "g", APP)
-    finally:
-        cluster.stop()
 
 
 @pytest.mark.long
 def test_the_ca_is_replaced_under_load_without_a_failed_request(tmp_path):
-    cluster = Cluster(tmp_path / "c", controllers=3, workers=2, gateways=1, extra=FREQUENT_CHECKS).start()
-    try:
+    with Cluster(tmp_path / "c", controllers=3, workers=2, gateways=1, extra=FREQUENT_CHECKS) as cluster:
         client = cluster.client()
         create(client, "f", APP, Timeout=30)
         load = Load(cluster, "f")
         nodes = cluster.info["nodes"]
         old = metrics(nodes[0])["issuer"]
-        ca = cluster.data_dir / "data" / "ca"
+        ca = cluster.data / "ca"
 
         def rotate(step):
             done = hearth("ca", "rotate", "--dir", ca, "--cluster-id", cluster_id(cluster), step)
@@ -508,16 +500,13 @@ def test_the_ca_is_replaced_under_load_without_a_failed_request(tmp_path):
         until(client.list_functions, "the controllers have a leader")
         create(client, "g", APP)
         assert "leader" in status(cluster)
-    finally:
-        cluster.stop()
 
 
 @pytest.mark.slow
 def test_a_ca_that_is_replaced_without_waiting_locks_nobody_out(tmp_path):
-    cluster = Cluster(tmp_path / "c", controllers=3, workers=1, gateways=1, extra=FREQUENT_CHECKS).start()
-    try:
+    with Cluster(tmp_path / "c", controllers=3, workers=1, gateways=1, extra=FREQUENT_CHECKS) as cluster:
         client = cluster.client()
-        nodes, ca = cluster.info["nodes"], cluster.data_dir / "data" / "ca"
+        nodes, ca = cluster.info["nodes"], cluster.data / "ca"
         old = metrics(nodes[0])["issuer"]
 
         def rotate(step):
@@ -528,9 +517,7 @@ def test_a_ca_that_is_replaced_without_waiting_locks_nobody_out(tmp_path):
         both = (ca / "ca.pem").read_bytes()
         rotate("switch")
         rotate("finish")
-        logs = [
-            cluster.data_dir / "data" / "logs" / f"controller-{node['id']}.log" for node in cluster.nodes("controller")
-        ]
+        logs = [cluster.data / "logs" / f"controller-{node['id']}.log" for node in cluster.nodes("controller")]
         until(
             lambda: all("do not include the one that signed" in log.read_text() for log in logs),
             "controllers keep the CA they are of",
@@ -554,8 +541,6 @@ def test_a_ca_that_is_replaced_without_waiting_locks_nobody_out(tmp_path):
             "the old CA is trusted nowhere",
         )
         create(client, "g", APP)
-    finally:
-        cluster.stop()
 
 
 def test_a_controller_with_an_expired_certificate_names_the_remedy(tmp_path, nodes):
@@ -589,17 +574,14 @@ def test_a_controller_with_an_expired_certificate_names_the_remedy(tmp_path, nod
 
 
 def test_a_data_dir_without_a_ca_gets_one(tmp_path):
-    cluster = Cluster(tmp_path / "c", extra=["--tls", "off"]).start()
-    create(cluster.client(), "f", APP)
-    cluster.stop()
-    assert not (tmp_path / "c" / "data" / "ca").exists()
-    cluster.extra = []
-    cluster.start()
-    try:
+    with Cluster(tmp_path / "c", extra=["--tls", "off"]) as cluster:
+        create(cluster.client(), "f", APP)
+        cluster.stop()
+        assert not (tmp_path / "c" / "data" / "ca").exists()
+        cluster.extra = []
+        cluster.start()
         assert invoke(cluster.client(), "f", 1)[1] == 1
         assert all(metrics(node)["left"] > 0 for node in cluster.info["nodes"][:1])
-    finally:
-        cluster.stop()
 
 
 class OwnCa:

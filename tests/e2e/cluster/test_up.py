@@ -103,7 +103,9 @@ def test_try_shows_whether_a_cluster_works(cluster):
     assert not [
         f for f in cluster.client().list_functions()["Functions"] if f["FunctionName"].startswith("hearth-try-")
     ]
-    refused(hearth("try", "--gateway", gateway, env={**env, "HEARTH_SECRET_ACCESS_KEY": "wrong"}), "create the function")
+    refused(
+        hearth("try", "--gateway", gateway, env={**env, "HEARTH_SECRET_ACCESS_KEY": "wrong"}), "create the function"
+    )
 
 
 def test_a_port_in_use_is_named(tmp_path):
@@ -209,21 +211,17 @@ def test_a_data_dir_of_another_format_is_rejected_and_stays_untouched(tmp_path, 
 
 
 def test_a_data_dir_is_used_by_one_cluster_at_a_time(tmp_path):
-    cluster = Cluster(tmp_path).start()
-    try:
+    with Cluster(tmp_path):
         refused(
             hearth("up", "--data-dir", tmp_path / "data", "--listen", "127.0.0.1:0", "--runtimes-dir", RUNTIMES),
             "in use",
         )
-    finally:
-        cluster.stop()
 
 
 def test_auth_any_takes_every_credential_and_twelve_digits_are_the_account(tmp_path):
     import boto3
 
-    cluster = Cluster(tmp_path, extra=["--auth", "any"]).start()
-    try:
+    with Cluster(tmp_path, extra=["--auth", "any"]) as cluster:
 
         def client(key):
             return boto3.client(
@@ -241,22 +239,17 @@ def test_auth_any_takes_every_credential_and_twelve_digits_are_the_account(tmp_p
         assert theirs.list_functions()["Functions"] == []
         with pytest.raises(theirs.exceptions.ResourceNotFoundException):
             theirs.invoke(FunctionName="f")
-    finally:
-        cluster.stop()
 
 
 def test_a_single_process_comes_back_with_its_functions(tmp_path):
-    cluster = Cluster(tmp_path).start()
-    assert len({node["pid"] for node in cluster.info["nodes"]}) == 1
-    create(cluster.client(), "f", {"app.py": "def handler(e, c):\n    return e\n"})
-    cluster.kill_everything()
-    cluster.start()
-    try:
+    with Cluster(tmp_path) as cluster:
+        assert len({node["pid"] for node in cluster.info["nodes"]}) == 1
+        create(cluster.client(), "f", {"app.py": "def handler(e, c):\n    return e\n"})
+        cluster.kill_everything()
+        cluster.start()
         assert invoke(cluster.client(), "f", 3)[1] == 3
         status = hearth("status", "--data-dir", tmp_path / "data")
         assert status.returncode == 0 and "worker" in status.stdout, status
-    finally:
-        cluster.stop()
 
 
 def test_the_error_for_an_unknown_runtime_names_known_ones(tmp_path):
@@ -268,16 +261,13 @@ def test_the_error_for_an_unknown_runtime_names_known_ones(tmp_path):
 def test_a_cluster_without_the_runtime_says_what_to_do(tmp_path):
     empty = tmp_path / "runtimes"
     empty.mkdir()
-    cluster = Cluster(tmp_path / "c", runtimes=empty).start()
-    try:
+    with Cluster(tmp_path / "c", runtimes=empty) as cluster:
         client = cluster.client()
         create(client, "f", {"app.py": "x"}, wait=False)
         failed = until(
             lambda: (d := client.get_function_configuration(FunctionName="f"))["State"] == "Failed" and d, "Failed"
         )
         assert "hearth runtime install python3.11" in failed["StateReason"], failed
-    finally:
-        cluster.stop()
 
 
 class WithoutCgroups(Cluster):

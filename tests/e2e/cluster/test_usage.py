@@ -17,9 +17,8 @@ APP = "import time\ndef handler(event, context):\n    time.sleep(event['ms'] / 1
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("usage"), controllers=1, workers=2, gateways=1).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("usage"), controllers=1, workers=2, gateways=1) as cluster:
+        yield cluster
 
 
 def reported(cluster, name):

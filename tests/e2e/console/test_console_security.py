@@ -133,13 +133,10 @@ def test_a_link_signs_in_once_and_signing_out_reaches_all_tabs(visitor, cluster)
 def federated(provider_folder, tmp_path):
     """A cluster whose console has single sign-on, and the role that alice may assume."""
     with started(["node", "server.mjs"], cwd=provider_folder) as process:
-        issuer, options = first_url(process.stdout), tmp_path / "options.toml"
-        options.write_text(f'[gateway.console.oidc]\nissuer = "{issuer}"\nclient_id = "hearth"\n')
-        cluster = Cluster(tmp_path, extra=["--options", str(options)]).start()
-        try:
+        issuer = first_url(process.stdout)
+        options = f'[gateway.console.oidc]\nissuer = "{issuer}"\nclient_id = "hearth"\n'
+        with Cluster(tmp_path, options=options) as cluster:
             yield cluster, trust_provider(cluster, issuer).role
-        finally:
-            cluster.stop()
 
 
 @pytest.mark.slow

@@ -19,9 +19,8 @@ def handler(event, context):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("buses")).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("buses")) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="module")

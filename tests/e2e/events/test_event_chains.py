@@ -40,11 +40,8 @@ ROLE_POLICY = document(["sqs:*", "sns:*", "events:*", "s3:*", "logs:*"])
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    path = tmp_path_factory.mktemp("chains")
-    (path / "options.toml").write_text('[controller.messages]\nbytes = "8MiB"\n')
-    cluster = Cluster(path, extra=["--options", str(path / "options.toml")]).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("chains"), options='[controller.messages]\nbytes = "8MiB"\n') as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="module")
@@ -149,7 +146,7 @@ def test_loops_through_each_service_are_stopped_after_sixteen_runs(cluster, aws,
     # The message that would go on with the loop stays in its queue.
     text = "messages would continue a recursive loop"
     until(
-        lambda: text in cluster.output() or holders(text, cluster.data_dir / "data" / "logs"),
+        lambda: text in cluster.output() or holders(text, cluster.data / "logs"),
         "the loop of sqs ends",
         timeout=120,
     )

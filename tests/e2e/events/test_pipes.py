@@ -22,9 +22,8 @@ TRUST = {
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("pipes")).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("pipes")) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="module")

@@ -45,13 +45,9 @@ def handler(event, context):
 
 @pytest.fixture(scope="module")
 def client(tmp_path_factory):
-    directory = tmp_path_factory.mktemp("extremes")
-    options = directory / "options.toml"
-    options.write_text(OPTIONS)
-    cluster = Cluster(directory, extra=["--options", str(options)]).start()
-    # A longer timeout than the longest function has.
-    yield cluster.client(read_timeout=960)
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("extremes"), options=OPTIONS) as cluster:
+        # A longer timeout than the longest function has.
+        yield cluster.client(read_timeout=960)
 
 
 @pytest.fixture(scope="module", autouse=True)

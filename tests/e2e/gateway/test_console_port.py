@@ -39,16 +39,11 @@ get, post = (functools.partial(HTTP.request, method) for method in ("GET", "POST
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("console")
-    (folder / "options.toml").write_text(OPTIONS)
-    extra = ["--options", str(folder / "options.toml"), "--log", "info,hearth_gateway=debug"]
-    cluster = Cluster(folder, gateways=2, extra=extra).start()
-    try:
+    log = ["--log", "info,hearth_gateway=debug"]
+    with Cluster(tmp_path_factory.mktemp("console"), gateways=2, extra=log, options=OPTIONS) as cluster:
         for name in ("shop", "other"):
             create(cluster.client(), name, {"app.py": APP}, MemorySize=512)
         yield cluster
-    finally:
-        cluster.stop()
 
 
 def variables(credentials):

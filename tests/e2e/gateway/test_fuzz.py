@@ -478,8 +478,7 @@ def run(info, seed, count, deadline):
 
 
 def test_random_requests_get_responses_that_clients_understand(tmp_path):
-    cluster = Cluster(tmp_path).start()
-    try:
+    with Cluster(tmp_path) as cluster:
         for name in ("fuzz-1", "fuzz-2", "fuzz-3"):
             create(cluster.client(), name, {"app.py": "def handler(e, c):\n    return e\n"}, wait=False)
         provide(cluster.client(), "fuzz-a")
@@ -505,6 +504,4 @@ def test_random_requests_get_responses_that_clients_understand(tmp_path):
         assert {200, 201, 204, 400, 404, 501} <= {status for _, _, status in seen}
         create(cluster.client(), "after", {"app.py": "def handler(e, c):\n    return e\n"})
         assert invoke(cluster.client(), "after", {"alive": True})[1] == {"alive": True}
-    finally:
-        cluster.stop()
     assert "panicked" not in cluster.output()

@@ -200,8 +200,7 @@ def test_a_response_is_streamed_until_the_key_is_deleted(cluster, client, channe
 
 def test_a_secret_is_rejected_in_clear_from_another_address(tmp_path):
     with namespaces.linked("g") as (machine, _), namespaces.inside(machine):
-        cluster = Cluster(tmp_path).start()
-        try:
+        with Cluster(tmp_path) as cluster:
             port = cluster.info["endpoint"].rsplit(":", 1)[1]
             curl = ["curl", "-si", "--http2-prior-knowledge", "--noproxy", "*", "--data-binary", "@-", "-H"]
             curl += ["content-type: application/grpc", "-H", f"authorization: {basic(root_keys(cluster))}"]
@@ -209,8 +208,6 @@ def test_a_secret_is_rejected_in_clear_from_another_address(tmp_path):
             send = lambda ip: subprocess.run([*curl, ip], input=bytes(5), capture_output=True, timeout=60).stdout
             assert b"grpc-status: 0" in send("127.0.0.1")
             assert b"grpc-status: 16" in send("192.0.2.1")
-        finally:
-            cluster.stop()
 
 
 @pytest.mark.parametrize("version", ["v1", "v1alpha"])

@@ -55,11 +55,11 @@ NODE = "export const handler = async (event) => (await fetch(event.get)).json();
 @pytest.fixture(scope="module")
 def site(tmp_path_factory):
     """A cluster with the function `f`, behind an HTTP API."""
-    cluster = Cluster(tmp_path_factory.mktemp("names")).start().with_role()
-    cluster.api = publish_api(cluster)["ApiId"]
-    cluster.host = f"{cluster.api}.execute-api.us-east-1.amazonaws.com"
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("names")) as cluster:
+        cluster.with_role()
+        cluster.api = publish_api(cluster)["ApiId"]
+        cluster.host = f"{cluster.api}.execute-api.us-east-1.amazonaws.com"
+        yield cluster
 
 
 def publish_api(cluster):
@@ -202,8 +202,8 @@ def resolve(port, name):
 def test_a_site_has_its_domain_its_dns_and_a_certificate_that_is_reloaded(tmp_path):
     domain, dns = "hearth.example.com", free_port()
     flags, first = write_certificate(tmp_path, domain, 30)
-    cluster = Cluster(tmp_path, extra=["--domain", domain, "--dns", f"127.0.0.1:{dns}", *flags]).start().with_role()
-    try:
+    with Cluster(tmp_path, extra=["--domain", domain, "--dns", f"127.0.0.1:{dns}", *flags]) as cluster:
+        cluster.with_role()
         port = int(cluster.info["endpoint"].rsplit(":", 1)[1])
         api = publish_api(cluster)
         assert api["ApiEndpoint"] == f"https://{api['ApiId']}.execute-api.us-east-1.{domain}:{port}"
@@ -228,8 +228,6 @@ def test_a_site_has_its_domain_its_dns_and_a_certificate_that_is_reloaded(tmp_pa
         assert presented() == first
         _, second = write_certificate(tmp_path, domain, 60)
         until(lambda: presented() == second, "the new certificate is served", every=0.2)
-    finally:
-        cluster.stop()
 
 
 def test_commands_trust_no_offered_ca_beyond_loopback(site, tmp_path):
@@ -248,7 +246,7 @@ def test_commands_trust_no_offered_ca_beyond_loopback(site, tmp_path):
 
 def test_a_gateway_must_have_the_ca_of_its_data_directory(site, tmp_path):
     for file in ("format", "cluster.json"):
-        (tmp_path / file).write_bytes((site.data_dir / "data" / file).read_bytes())
+        (tmp_path / file).write_bytes((site.data / file).read_bytes())
     flags, _ = write_certificate(tmp_path, "other.example.com", 1)
     (tmp_path / "client-ca.pem").write_bytes(pathlib.Path(flags[1]).read_bytes())
     done = subprocess.run([HEARTH, "ca", "export", "--data-dir", tmp_path], capture_output=True, text=True, timeout=60)

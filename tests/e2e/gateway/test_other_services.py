@@ -22,9 +22,8 @@ CALLS = [
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     """A cluster without servers of S3 and DynamoDB."""
-    cluster = Cluster(tmp_path_factory.mktemp("bare"), extra=["--no-storage"]).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("bare"), extra=["--no-storage"]) as cluster:
+        yield cluster
 
 
 def refusal(name):

@@ -245,16 +245,13 @@ def test_the_aws_cli_manages_roles(cluster, unique):
 
 
 def test_everybody_is_there_after_a_restart(tmp_path, unique):
-    cluster = Cluster(tmp_path).start()
-    try:
+    with Cluster(tmp_path) as cluster:
         iam = cluster.client(service="iam")
         made = iam.create_role(RoleName=f"r-{unique}", AssumeRolePolicyDocument=TRUST)["Role"]
         cluster.stop()
         cluster.start()
         found = cluster.client(service="iam", retries=5).get_role(RoleName=f"r-{unique}")["Role"]
         assert (found["RoleId"], found["CreateDate"]) == (made["RoleId"], made["CreateDate"])
-    finally:
-        cluster.stop()
 
 
 def test_lists_that_are_whole_name_no_further_page(iam, unique):

@@ -436,10 +436,7 @@ def test_a_federated_user_may_do_what_both_its_user_and_its_policy_allow(cluster
 
 
 def test_all_gateways_know_new_keys_and_roles_can_be_enforced(tmp_path, unique):
-    options = tmp_path / "options.toml"
-    options.write_text("[gateway.iam]\nenforce_roles = true\n")
-    cluster = Cluster(tmp_path / "c", gateways=2, extra=["--options", str(options)]).start()
-    try:
+    with Cluster(tmp_path / "c", gateways=2, options="[gateway.iam]\nenforce_roles = true\n") as cluster:
         iam, functions = cluster.client(service="iam"), cluster.client()
         iam.create_user(UserName="u")
         key = iam.create_access_key(UserName="u")["AccessKey"]
@@ -472,5 +469,3 @@ def test_all_gateways_know_new_keys_and_roles_can_be_enforced(tmp_path, unique):
         functions.update_function_configuration(FunctionName="f", **dead)
         subprocess.run([HEARTH, "try"], env=cluster.env(), check=True, timeout=120)
         assert [one["RoleName"] for one in iam.list_roles()["Roles"]] == ["r"]
-    finally:
-        cluster.stop()

@@ -194,10 +194,7 @@ FAILS = "def handler(event, context):\n    raise RuntimeError('as it should')\n"
 
 def test_a_destination_sees_the_role_that_sends(tmp_path):
     port = free_port()
-    options = tmp_path / "options.toml"
-    options.write_text(OPTIONS.format(url=f"http://127.0.0.1:{port}"))
-    cluster = Cluster(tmp_path / "c", extra=["--options", str(options)]).start()
-    try:
+    with Cluster(tmp_path / "c", options=OPTIONS.format(url=f"http://127.0.0.1:{port}")) as cluster:
         iam, client = cluster.client(service="iam"), cluster.client()
         with minio_that_trusts(cluster.info["endpoint"], tmp_path, port) as url:
             s3 = boto3.client("s3", endpoint_url=url, region_name="us-east-1", **ROOT)
@@ -224,5 +221,3 @@ def test_a_destination_sees_the_role_that_sends(tmp_path):
             listed = lambda: [entry["Key"] for entry in s3.list_objects_v2(Bucket="ended").get("Contents", [])]
             kept = until(lambda: [key for key in listed() if not key.endswith("/")], "the record of the other")
             assert [key.split("/")[3] for key in kept] == ["readwrite"]
-    finally:
-        cluster.stop()

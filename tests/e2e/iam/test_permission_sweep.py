@@ -56,9 +56,8 @@ def handler(event, context):
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     """A cluster of its own, since an operation that is not denied may change anything."""
-    cluster = Cluster(tmp_path_factory.mktemp("sweep")).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("sweep")) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="module")
@@ -480,8 +479,7 @@ UNSTABLE = re.compile(
     ],
 )
 def test_no_operation_reads_or_changes_another_account(tmp_path, victim, attacker):
-    cluster = Cluster(tmp_path).start()
-    try:
+    with Cluster(tmp_path) as cluster:
         keys = {"AccessKeyId": cluster.info["access_key_id"], "SecretAccessKey": cluster.info["secret_access_key"]}
         owner = create_account(cluster, "victim") if victim == "member" else cluster
         account = getattr(owner, "id", ACCOUNT)
@@ -514,5 +512,3 @@ def test_no_operation_reads_or_changes_another_account(tmp_path, victim, attacke
             assert len(sweep(caller, attack)) > 900
         after = state()
         assert {name: (text, after[name]) for name, text in before.items() if text != after[name]} == {}
-    finally:
-        cluster.stop()

@@ -219,17 +219,14 @@ def test_a_member_account_has_its_own_providers_and_events(cluster, provider):
 
 
 def test_audit_events_survive_a_crash_of_every_node(tmp_path):
-    cluster = Cluster(tmp_path).start()
+    with Cluster(tmp_path) as cluster:
 
-    def event_ids():
-        return [event["EventId"] for event in events(cluster, "EventName", "CreateUser")]
+        def event_ids():
+            return [event["EventId"] for event in events(cluster, "EventName", "CreateUser")]
 
-    try:
         cluster.client(service="iam").create_user(UserName="audited")
         until(event_ids, "the audit event", every=0.2)
         (before,) = event_ids()
         cluster.kill_everything()
         cluster.start()
         until(lambda: event_ids() == [before], "the same event after the restart", every=0.5)
-    finally:
-        cluster.stop()

@@ -137,8 +137,7 @@ def test_a_runtime_is_created_from_a_base_image(base, tmp_path):
         assert "FunctionError" not in response, got
         return got
 
-    cluster = Cluster(tmp_path / "cluster", runtimes=packs).start()
-    try:
+    with Cluster(tmp_path / "cluster", runtimes=packs) as cluster:
         client = cluster.client()
         create(client, "early", {"app.py": APP}, RUNTIME, wait=False)
         failed = until(
@@ -170,5 +169,3 @@ def test_a_runtime_is_created_from_a_base_image(base, tmp_path):
         assert newer != digest and newer in runtime("list")
         assert call(client, "new")["release"] == "second"
         assert "up to date" in runtime("install", "--again", RUNTIME, "--registries", str(base.options))
-    finally:
-        cluster.stop()

@@ -166,12 +166,11 @@ def two(tmp_path_factory):
         "--worker-label",
         "102:instance-type=big",
     ]
-    cluster = Cluster(tmp_path_factory.mktemp("labels"), workers=2, extra=labels).start()
-    client = cluster.client()
-    provide(client, "gpu", PropagateTags=tags(gpu="yes"))
-    provide(client, "big", InstanceRequirements={"AllowedInstanceTypes": ["bi*"]})
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("labels"), workers=2, extra=labels) as cluster:
+        client = cluster.client()
+        provide(client, "gpu", PropagateTags=tags(gpu="yes"))
+        provide(client, "big", InstanceRequirements={"AllowedInstanceTypes": ["bi*"]})
+        yield cluster
 
 
 def parent(pid):

@@ -40,8 +40,7 @@ def test_a_runtime_is_installed_on_first_use_and_distributed_to_a_cluster(tmp_pa
     settings.write_text(f'Acquire::http::Proxy "{unreachable}"; Acquire::https::Proxy "{unreachable}";')
     monkeypatch.setenv("APT_CONFIG", str(settings))
     extra = ["--runtime-substitute", f"go1.x={OS_ONLY}"]
-    cluster = Cluster(tmp_path / "first", runtimes=runtimes, installs_runtimes=True, extra=extra).start()
-    try:
+    with Cluster(tmp_path / "first", runtimes=runtimes, installs_runtimes=True, extra=extra) as cluster:
         client = cluster.client()
         create(client, "offline", {"bootstrap": BOOTSTRAP}, runtime=OS_ONLY, wait=False)
         assert "could not be installed" in state(client, "offline", "Failed")["StateReason"]
@@ -56,13 +55,10 @@ def test_a_runtime_is_installed_on_first_use_and_distributed_to_a_cluster(tmp_pa
         response, result = invoke(client, "b", LogType="Tail")
         assert result == "ran" and f"declares the runtime go1.x, and runs on {OS_ONLY}" in response["Log"]
         assert cluster.output().count(f"The runtime {OS_ONLY} is installed") == 1
-    finally:
-        cluster.stop()
 
     archive = tmp_path / "runtime.tar.gz"
     subprocess.run([HEARTH, "runtime", "export", OS_ONLY, archive, "--runtimes-dir", runtimes], check=True)
-    cluster = Cluster(tmp_path / "second", workers=2, runtimes=tmp_path / "empty").start()
-    try:
+    with Cluster(tmp_path / "second", workers=2, runtimes=tmp_path / "empty") as cluster:
         damaged = tmp_path / "damaged.tar.gz"
         damaged.write_bytes(archive.read_bytes()[:100_000])
         assert "file is incomplete" in hearth(cluster, "runtime", "import", "--cluster", damaged, check=False).stderr
@@ -71,8 +67,6 @@ def test_a_runtime_is_installed_on_first_use_and_distributed_to_a_cluster(tmp_pa
         assert invoke(cluster.client(), "c")[1] == "ran"
         hearth(cluster, "runtime", "unpublish", OS_ONLY)
         assert hearth(cluster, "runtime", "unpublish", OS_ONLY, check=False).returncode == 1
-    finally:
-        cluster.stop()
 
 
 def test_a_foreign_layer_is_imported_under_its_arn(cluster, client, name, tmp_path):
@@ -166,8 +160,7 @@ def test_arm64_runs_on_x86_unless_it_has_arm_machine_code(client, name):
 
 def test_machine_code_goes_to_the_workers_of_its_architecture(tmp_path):
     # The label stands in for an ARM machine. The function does not load its machine code.
-    cluster = Cluster(tmp_path, workers=2, extra=["--worker-label", "102:architecture=arm64"]).start()
-    try:
+    with Cluster(tmp_path, workers=2, extra=["--worker-label", "102:architecture=arm64"]) as cluster:
         client = cluster.client()
         code = {"app.py": "import time\ndef handler(event, context): time.sleep(0.3)"}
 
@@ -180,5 +173,3 @@ def test_machine_code_goes_to_the_workers_of_its_architecture(tmp_path):
             assert not any("FunctionError" in done[0] for done in pool.map(invoke, [client] * 4, ["arm"] * 4))
         until(lambda: sandboxes()[1] > 0, "the ARM worker reports its sandboxes")
         assert sandboxes()[0] == 0
-    finally:
-        cluster.stop()

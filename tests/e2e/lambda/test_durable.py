@@ -54,9 +54,8 @@ CONFIG = {"ExecutionTimeout": 120, "RetentionPeriodInDays": 1}
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("durable"), workers=2, gateways=2).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("durable"), workers=2, gateways=2) as cluster:
+        yield cluster
 
 
 def packed(folder, within=""):

@@ -37,12 +37,10 @@ def services(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory, services):
-    path = tmp_path_factory.mktemp("events")
-    options = path / "options.toml"
-    options.write_text(services.options())
-    cluster = Cluster(path, extra=["--options", str(options), "--event-retry-base-delay", "200ms"]).start().with_role()
-    yield cluster
-    cluster.stop()
+    with Cluster(
+        tmp_path_factory.mktemp("events"), extra=["--event-retry-base-delay", "200ms"], options=services.options()
+    ) as cluster:
+        yield cluster.with_role()
 
 
 @pytest.fixture(scope="module")
@@ -429,12 +427,9 @@ def test_a_slow_destination_does_not_make_an_event_run_again(tmp_path, name):
     """An event bus that never responds: the function has run, and only the record of that is under way."""
     with socket.create_server(("127.0.0.1", 0)) as bus:
         bus.settimeout(60)
-        options = tmp_path / "options.toml"
-        options.write_text(
-            f'[gateway.endpoints.events]\nurl = "http://127.0.0.1:{bus.getsockname()[1]}"\ntimeout = "60s"\n'
-        )
-        cluster = Cluster(tmp_path / "c", extra=["--options", str(options)]).start().with_role()
-        try:
+        options = f'[gateway.endpoints.events]\nurl = "http://127.0.0.1:{bus.getsockname()[1]}"\ntimeout = "60s"\n'
+        with Cluster(tmp_path / "c", options=options) as cluster:
+            cluster.with_role()
             client = cluster.client()
             create(client, name, {"app.py": APP})
             destinations(client, name, OnSuccess="arn:aws:events:us-east-1:000000000000:event-bus/default")
@@ -451,20 +446,17 @@ def test_a_slow_destination_does_not_make_an_event_run_again(tmp_path, name):
                 return shown["phase"]["Settled"]["end"] == {"Delivered": "Success"}
 
             until(settled, "it is settled, though the bus has not answered")
-        finally:
-            cluster.stop()
 
 
 def test_an_event_that_runs_comes_to_its_end_at_a_gateway_that_ends(tmp_path, name):
-    cluster = Cluster(tmp_path / "c").start()
-    app = f"import time\ndef handler(event, context):\n    print('RUNS')\n    open('/tmp/{name}', 'w').close()\n    time.sleep(2)\n"
+    with Cluster(tmp_path / "c") as cluster:
+        app = f"import time\ndef handler(event, context):\n    print('RUNS')\n    open('/tmp/{name}', 'w').close()\n    time.sleep(2)\n"
 
-    def runs():
-        logs = cluster.client(service="logs").get_paginator("filter_log_events")
-        pages = logs.paginate(logGroupName=f"/aws/lambda/{name}", filterPattern="RUNS")
-        return [event["message"] for page in pages for event in page["events"]]
+        def runs():
+            logs = cluster.client(service="logs").get_paginator("filter_log_events")
+            pages = logs.paginate(logGroupName=f"/aws/lambda/{name}", filterPattern="RUNS")
+            return [event["message"] for page in pages for event in page["events"]]
 
-    try:
         client = cluster.client()
         create(client, name, {"app.py": app}, Timeout=10)
         request_id = send(client, name)
@@ -480,5 +472,3 @@ def test_an_event_that_runs_comes_to_its_end_at_a_gateway_that_ends(tmp_path, na
 
         until(settled, "it is settled")
         assert len(until(runs, "what it printed is read")) == 1, "it is not run again"
-    finally:
-        cluster.stop()

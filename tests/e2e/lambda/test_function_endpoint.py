@@ -90,8 +90,7 @@ def test_an_address_of_the_functions_own_wins(client, iam, name):
 
 
 def test_functions_use_another_gateway_when_one_has_failed(tmp_path):
-    cluster = Cluster(tmp_path, gateways=2).start()
-    try:
+    with Cluster(tmp_path, gateways=2) as cluster:
         client = cluster.client()
         deploy(client, cluster.client(service="iam"), "f")
         asked = int(cluster.info["endpoint"].rsplit(":", 1)[1])
@@ -103,5 +102,3 @@ def test_functions_use_another_gateway_when_one_has_failed(tmp_path):
             assert invoke(client, "f", {"do": "parameter", "name": "/f/a"})[1] == "v"
             cluster.wait_restarted(other)
             other = next(node for node in cluster.nodes("gateway") if node["id"] == other["id"])
-    finally:
-        cluster.stop()

@@ -413,10 +413,8 @@ def test_signatures_are_asked_for_and_checked(cluster, client, name):
 
 
 def test_other_accounts_need_a_policy_with_both_permissions(tmp_path):
-    options = tmp_path / "options.toml"
-    options.write_text('[gateway]\nurl_needs_invoke = true\nurl_domain = "on.example"\n')
-    cluster = Cluster(tmp_path / "any", extra=("--auth", "any", "--options", str(options))).start()
-    try:
+    options = '[gateway]\nurl_needs_invoke = true\nurl_domain = "on.example"\n'
+    with Cluster(tmp_path / "any", extra=["--auth", "any"], options=options) as cluster:
         owner, other = account(cluster, "111111111111"), "222222222222"
         create(owner, "f", {"app.py": APP})
         made = owner.create_function_url_config(FunctionName="f", AuthType="AWS_IAM")["FunctionUrl"]
@@ -439,8 +437,6 @@ def test_other_accounts_need_a_policy_with_both_permissions(tmp_path):
         assert by(other) == 200
         assert ask(at, headers={"Host": f"{id}.lambda-url.us-east-1.other.example"}).status != 200
         assert by("111111111111", f"{at}_hearth/url/{id}/") == 200
-    finally:
-        cluster.stop()
 
 
 CORS = {

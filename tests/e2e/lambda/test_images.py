@@ -340,7 +340,7 @@ def test_layers_are_fetched_once_and_are_on_disk_once_for_all_functions(place, n
         assert invoke(place.client, f"{name}-{at}")[1]["tag"] == ("left", "right")[at]
     base = place.open.manifest("fn/left:1")[0]["layers"][0]["digest"]
     assert place.open.fetches(base) == 1, "by whichever function was first"
-    (code,) = (place.cluster.data_dir / "data").glob("worker-*/code")
+    (code,) = (place.cluster.data).glob("worker-*/code")
     roots = [path / "root" for path in code.glob("image-*")]
     pythons = {os.stat(root / "usr/bin/python3.11").st_ino for root in roots if (root / "usr/bin/python3.11").exists()}
     assert len(roots) >= 2 and len(pythons) == 1

@@ -26,11 +26,13 @@ PAYLOADS = "hearth:record-payloads"
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    path = tmp_path_factory.mktemp("records")
-    (path / "options.toml").write_text('[gateway.events]\nretry_base_delay = "200ms"\n')
-    cluster = Cluster(path, workers=2, gateways=2, extra=["--options", str(path / "options.toml")]).start().with_role()
-    yield cluster
-    cluster.stop()
+    with Cluster(
+        tmp_path_factory.mktemp("records"),
+        workers=2,
+        gateways=2,
+        options='[gateway.events]\nretry_base_delay = "200ms"\n',
+    ) as cluster:
+        yield cluster.with_role()
 
 
 @pytest.fixture(scope="module")
@@ -265,7 +267,7 @@ def test_records_outlive_the_disks_of_all_workers(cluster, client, api, name):
         hearth(cluster, "drain", worker["id"], "--wait")
         # A worker has its newest records on its disk and in memory, so it must lose both.
         os.kill(worker["pid"], signal.SIGSTOP)
-        shutil.rmtree(cluster.data_dir / "data" / f"worker-{worker['id']}" / "logs")
+        shutil.rmtree(cluster.data / f"worker-{worker['id']}" / "logs")
         cluster.kill(worker)
     assert listed(api, name, 2) == before
     assert explain(api, ids[1])["PayloadStatus"] == "Recorded"

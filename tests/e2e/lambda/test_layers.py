@@ -227,8 +227,7 @@ def test_invalid_lists_of_layers_are_rejected_in_awss_words(client, name):
 
 
 def test_another_account_uses_a_layer_when_its_policy_says_so(tmp_path):
-    cluster = Cluster(tmp_path, extra=["--auth", "any"]).start()
-    try:
+    with Cluster(tmp_path, extra=["--auth", "any"]) as cluster:
         owner, other = (account(cluster, n) for n in ("111111111111", "222222222222"))
         made = publish(owner, "shared", {"python/lib.py": "VALUE = 'shared'\n"})
         arn = made["LayerVersionArn"]
@@ -283,14 +282,11 @@ def test_another_account_uses_a_layer_when_its_policy_says_so(tmp_path):
         assert refused(other.get_layer_version, **by_number) == denied
         assert invoke(other, "f", {"import": "lib"})[1] == "shared", "functions that have it keep it"
         assert refused(other.delete_layer_version, **by_number)[:2] == (403, "AccessDeniedException")
-    finally:
-        cluster.stop()
 
 
 @pytest.mark.parametrize("workers", [2])
 def test_layers_outlive_a_restart_of_everything(tmp_path, workers):
-    cluster = Cluster(tmp_path, workers=workers).start()
-    try:
+    with Cluster(tmp_path, workers=workers) as cluster:
         client = cluster.client(retries=8)
         made = publish(client, "kept", {"python/lib.py": "VALUE = 7\n"})
         create(client, "f", {"app.py": APP}, Layers=[made["LayerVersionArn"]])
@@ -303,8 +299,6 @@ def test_layers_outlive_a_restart_of_everything(tmp_path, workers):
             == made["Content"]["CodeSize"]
         )
         assert invoke(client, "f", {"import": "lib"})[1] == 7
-    finally:
-        cluster.stop()
 
 
 IN_S3 = """
@@ -323,21 +317,17 @@ allow_http = true
 
 def test_code_and_layers_may_be_in_an_s3_store(tmp_path):
     services = StandIn(tmp_path)
-    secret, options = tmp_path / "secret", tmp_path / "options.toml"
+    secret = tmp_path / "secret"
     secret.write_text("secret")
-    options.write_text(IN_S3.format(url=services.url, account=ACCOUNT, secret=secret))
     try:
         s3 = services.client("s3")
         s3.create_bucket(Bucket="code")
-        cluster = Cluster(tmp_path / "c", extra=["--options", str(options)]).start()
-        try:
+        with Cluster(tmp_path / "c", options=IN_S3.format(url=services.url, account=ACCOUNT, secret=secret)) as cluster:
             client = cluster.client()
             layer = publish(client, "layer", {"python/lib.py": "VALUE = 7\n"})
             # More than one message between nodes has room for.
             create(client, "f", {"app.py": APP, "filler": os.urandom(1_000_000)}, Layers=[layer["LayerVersionArn"]])
             assert invoke(client, "f", {"import": "lib"})[1] == 7
-        finally:
-            cluster.stop()
         assert len(s3.list_objects_v2(Bucket="code", Prefix="blobs/")["Contents"]) >= 2
         assert not list((tmp_path / "c" / "data").glob("controller-*/blobs/??/*")), (
             "controllers keep nothing themselves"

@@ -214,8 +214,7 @@ def test_whole_documents(client, function):
 
 
 def test_another_account_invokes_what_a_policy_lets_it(tmp_path):
-    cluster = Cluster(tmp_path, extra=["--auth", "any"]).start()
-    try:
+    with Cluster(tmp_path, extra=["--auth", "any"]) as cluster:
         owner, other = (account(cluster, n) for n in ("111111111111", "222222222222"))
         shared = create(owner, "f", APP)["FunctionArn"]
         owner.publish_version(FunctionName="f")
@@ -265,8 +264,6 @@ def test_another_account_invokes_what_a_policy_lets_it(tmp_path):
         )
         other.tag_resource(Resource=shared, Tags={"team": "b"})
         assert refused(other.tag_resource, Resource=shared, Tags={"owner": "b"})[:2] == (403, "AccessDeniedException")
-    finally:
-        cluster.stop()
 
 
 def test_only_permissions_for_urls_say_how_urls_are_called(client, name):

@@ -279,8 +279,7 @@ def test_a_sandbox_that_ends_is_created_again(client, name):
 def test_it_outlives_workers_and_controllers(tmp_path):
     """Two workers share four; one is killed and its share goes to whoever lives; every controller is killed, and what
     was there goes on."""
-    cluster = Cluster(tmp_path, controllers=3, workers=2).start()
-    try:
+    with Cluster(tmp_path, controllers=3, workers=2) as cluster:
         client = cluster.client(retries=8)
         create(client, "f", {"app.py": APP}, Publish=True, Timeout=5)
         put(client, "f", "1", 4)
@@ -330,5 +329,3 @@ def test_it_outlives_workers_and_controllers(tmp_path):
             cluster.wait_restarted(node)
         wait_ready(client, "f", "1", 90)
         assert until(all_four, "four provisioned sandboxes still") == after, "none was made anew"
-    finally:
-        cluster.stop()

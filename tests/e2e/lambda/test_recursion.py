@@ -32,12 +32,8 @@ def services(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory, services):
-    path = tmp_path_factory.mktemp("loops")
-    options = path / "options.toml"
-    options.write_text(services.options())
-    cluster = Cluster(path, extra=["--options", str(options)]).start().with_role()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("loops"), options=services.options()) as cluster:
+        yield cluster.with_role()
 
 
 @pytest.fixture(scope="module")
@@ -141,6 +137,6 @@ def test_two_that_tell_each_other_of_their_failures_end_too(cluster, client, nam
     send(client, name, {"n": 0})
     text = "it is a part of the recursive loop that was stopped"
     until(
-        lambda: text in cluster.output() or holders(text, cluster.data_dir / "data" / "logs"),
+        lambda: text in cluster.output() or holders(text, cluster.data / "logs"),
         "its end is said",
     )

@@ -80,15 +80,11 @@ exports.handler = async (credentials) => {
 
 @contextlib.contextmanager
 def started(path, options=""):
-    (path / "options.toml").write_text(options)
-    cluster = Cluster(path, gateways=2, extra=["--options", str(path / "options.toml")])
+    cluster = Cluster(path, gateways=2, options=options)
     command = ["prlimit", f"--nofile={8 * SLOTS}", *cluster.command()]
     cluster.command = lambda: command
-    cluster.start()
-    try:
+    with cluster:
         yield cluster.with_role()
-    finally:
-        cluster.stop()
 
 
 @pytest.fixture(scope="module")

@@ -177,10 +177,8 @@ class Publisher:
 def test_code_of_allowed_publishers_is_deployed_and_shown_as_theirs(tmp_path):
     team, foreign = Publisher("team"), Publisher("foreign")
     (tmp_path / "team.pem").write_bytes(team.pem)
-    options = tmp_path / "options.toml"
-    options.write_text(f'[gateway.signing_profiles]\n"{PROFILE}" = "{tmp_path}/team.pem"\n')
-    cluster = Cluster(tmp_path / "c", extra=["--options", str(options)]).start()
-    try:
+    options = f'[gateway.signing_profiles]\n"{PROFILE}" = "{tmp_path}/team.pem"\n'
+    with Cluster(tmp_path / "c", options=options) as cluster:
         client = cluster.client()
         arn = make(client, CodeSigningPolicies={"UntrustedArtifactOnDeployment": "Enforce"})
         arn = arn["CodeSigningConfig"]["CodeSigningConfigArn"]
@@ -210,8 +208,6 @@ def test_code_of_allowed_publishers_is_deployed_and_shown_as_theirs(tmp_path):
         updated = client.update_function_code(FunctionName="f", ZipFile=zipped(foreign.signed(APP)))
         assert "SigningProfileVersionArn" not in updated
         active(client, "f")
-    finally:
-        cluster.stop()
 
 
 @pytest.mark.parametrize("kind", ["capacity-provider:p", "event-source-mapping:00000000-0000-4000-8000-000000000000"])

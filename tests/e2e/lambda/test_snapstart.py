@@ -257,10 +257,8 @@ def small(tmp_path):
     (packs / "criu").symlink_to(RUNTIMES / "criu")
     (packs / "python3.11/root").symlink_to(RUNTIMES / "python3.11/root")
     shutil.copy(RUNTIMES / "python3.11/runtime.toml", packs / "python3.11")
-    (tmp_path / "options.toml").write_text("[worker.snapshots]\nmemory_mib = 60\n")
-    cluster = Cluster(tmp_path / "cluster", runtimes=packs, extra=["--options", tmp_path / "options.toml"]).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path / "cluster", runtimes=packs, options="[worker.snapshots]\nmemory_mib = 60\n") as cluster:
+        yield cluster
 
 
 LARGE = {"snap.py": PYTHON + "secret = b'hush-3f9' * (3 << 20)"}, "snap.handler"
@@ -298,12 +296,9 @@ def test_snapshots_are_encrypted_bounded_rebuilt_and_removed(small):
 
 @pytest.mark.slow
 def test_a_version_gets_its_snapshots_although_the_leader_is_lost(tmp_path):
-    cluster = Cluster(tmp_path, 3, 2, 1).start()
-    try:
+    with Cluster(tmp_path, 3, 2, 1) as cluster:
         client = cluster.client(retries=5)
         version = published(client, "f", code=({"snap.py": PYTHON + "time.sleep(3)"}, "snap.handler"))
         cluster.kill(until(cluster.leader, "a leader"))
         restored(client, optimized(client, version))
         until(lambda: len(files_of(cluster, "f")) == 2, "a snapshot on each worker")
-    finally:
-        cluster.stop()

@@ -43,16 +43,15 @@ def services(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory, services):
-    path = tmp_path_factory.mktemp("sources")
-    options = path / "options.toml"
-    options.write_text(services.options())
-    cluster = (
-        Cluster(path, controllers=1, workers=1, gateways=2, extra=["--options", str(options), "--log", LOG])
-        .start()
-        .with_role()
-    )
-    yield cluster
-    cluster.stop()
+    with Cluster(
+        tmp_path_factory.mktemp("sources"),
+        controllers=1,
+        workers=1,
+        gateways=2,
+        extra=["--log", LOG],
+        options=services.options(),
+    ) as cluster:
+        yield cluster.with_role()
 
 
 @pytest.fixture(scope="module")
@@ -104,7 +103,7 @@ def read(client, name, queue, **members):
 
 def said(cluster, message, about):
     """What gateways say of a queue, by its ARN, or of a function."""
-    logs = (cluster.data_dir / "data" / "logs").glob("gateway-*.log")
+    logs = (cluster.data / "logs").glob("gateway-*.log")
     lines = (json.loads(line) for log in logs for line in log.read_text().splitlines() if about in line)
     return [line for line in lines if line["message"] == message]
 

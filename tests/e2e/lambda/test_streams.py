@@ -21,17 +21,12 @@ def services(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory, services):
-    path = tmp_path_factory.mktemp("streams")
-    options = path / "options.toml"
-    options.write_text(
-        "".join(
-            f'[gateway.endpoints.{service}]\nurl = "{services.url}"\naccess_key_id = "{ACCOUNT}"\nsecret_access_key = "secret"\n'
-            for service in ("sqs", "kinesis")
-        )
+    options = "".join(
+        f'[gateway.endpoints.{service}]\nurl = "{services.url}"\naccess_key_id = "{ACCOUNT}"\nsecret_access_key = "secret"\n'
+        for service in ("sqs", "kinesis")
     )
-    cluster = Cluster(path, gateways=2, extra=["--options", str(options)]).start().with_role()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("streams"), gateways=2, options=options) as cluster:
+        yield cluster.with_role()
 
 
 @pytest.fixture(scope="module")
@@ -189,7 +184,7 @@ def test_another_gateway_reads_on_without_a_gap(cluster, client, name):
     wait(cluster, name, texts[:20], "the first records")
 
     def reader():
-        logs = (cluster.data_dir / "data" / "logs").glob("gateway-*.log")
+        logs = (cluster.data / "logs").glob("gateway-*.log")
         lines = [line for log in logs for line in log.read_text().splitlines() if table.arn in line]
         found = [json.loads(line) for line in lines]
         return next(one["node"] for one in found if one["message"] == "this gateway reads a stream")

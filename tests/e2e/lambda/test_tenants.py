@@ -138,8 +138,7 @@ def test_an_event_runs_for_its_tenant_and_logs_in_json_say_so(cluster, client, n
 
 def test_no_sandbox_sees_two_tenants_whoever_asks_for_it(tmp_path):
     """Two gateways that know nothing of each other, two workers, more tenants than sandboxes fit."""
-    cluster = Cluster(tmp_path, workers=2, gateways=2).start()
-    try:
+    with Cluster(tmp_path, workers=2, gateways=2) as cluster:
         clients = [cluster.client(endpoint, retries=10) for endpoint in cluster.info["endpoints"]]
         create(clients[0], "f", {"app.py": APP}, TenancyConfig=PER_TENANT, Timeout=30)
         until(lambda: [run(client, "f", "first") for client in clients], "both gateways know it")
@@ -151,5 +150,3 @@ def test_no_sandbox_sees_two_tenants_whoever_asks_for_it(tmp_path):
         for tenant, sandbox in ran:
             by_sandbox.setdefault(sandbox, set()).add(tenant)
         assert all(len(tenants) == 1 for tenants in by_sandbox.values()), by_sandbox
-    finally:
-        cluster.stop()

@@ -147,8 +147,7 @@ def test_code_storage_counts_every_version_and_functions_count_once(client, name
 
 
 def test_versions_and_their_code_outlive_a_restart_of_everything(tmp_path):
-    cluster = Cluster(tmp_path, controllers=1, workers=1).start()
-    try:
+    with Cluster(tmp_path, controllers=1, workers=1) as cluster:
         create(cluster.client(), "f", app("one"))
         cluster.client().publish_version(FunctionName="f")
         update(cluster.client(), "f", "two", Publish=True)
@@ -158,5 +157,3 @@ def test_versions_and_their_code_outlive_a_restart_of_everything(tmp_path):
         client = cluster.client()
         got = [invoke(client, "f", Qualifier=q)[1][:2] for q in ("1", "2", "live")]
         assert got == [["one", "1"], ["two", "2"], ["one", "1"]]
-    finally:
-        cluster.stop()

@@ -55,9 +55,8 @@ done
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("logs"), controllers=1, workers=2, gateways=2).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("logs"), controllers=1, workers=2, gateways=2) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="module")

@@ -205,12 +205,8 @@ def handler(event, context):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    path = tmp_path_factory.mktemp("extensions")
-    options = path / "options.toml"
-    options.write_text(OPTIONS)
-    cluster = Cluster(path, extra=[*LOG, "--options", str(options)]).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("extensions"), extra=[*LOG], options=OPTIONS) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="module")
@@ -631,13 +627,10 @@ def test_eleven_are_too_many(cluster, client, name):
 
 @again_if_disturbed
 def test_a_worker_that_stops_lets_extensions_know(tmp_path, name):
-    cluster = Cluster(tmp_path / name[-1], extra=LOG).start()
-    try:
+    with Cluster(tmp_path / name[-1], extra=LOG) as cluster:
         client = cluster.client()
         deploy(client, name)
         invoke(client, name)
-    finally:
-        cluster.stop()
     ends = [one for one in printed(cluster, name) if is_shutdown(one)]
     in_time(ends, "the extension said nothing")
     assert [end["event"]["shutdownReason"] for end in ends] == ["spindown"]

@@ -9,9 +9,8 @@ import subprocess
 import botocore.exceptions
 import pytest
 
-from support.harness import HEARTH, create, invoke, processes, until
+from support.harness import HEARTH, Cluster, create, invoke, processes, until
 from support.metrics import metric, series
-from support.quotas import start
 
 # With `hold`, an invocation waits until the test removes its file of that name. Then it fills `fill` MB.
 APP = """
@@ -96,11 +95,8 @@ class Worker:
 def worker(request, tmp_path, name):
     options = "[worker]\nmemory_mib = 1024\n" + getattr(request, "param", "")
     with concurrent.futures.ThreadPoolExecutor(64) as threads:
-        cluster = start(tmp_path, options)
-        try:
+        with Cluster(tmp_path, options=options) as cluster:
             yield Worker(cluster, name, threads)
-        finally:
-            cluster.stop()
 
 
 def test_sandboxes_are_charged_their_measured_use(worker):

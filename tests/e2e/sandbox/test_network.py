@@ -132,12 +132,8 @@ bandwidth = "8MiB"
 @pytest.fixture(scope="module")
 def function(world, tmp_path_factory):
     """A function on a cluster whose machine is the namespace, and how to call it."""
-    directory = tmp_path_factory.mktemp("network")
-    options = directory / "options.toml"
-    options.write_text(OPTIONS)
     with inside(world[0]):
-        cluster = Cluster(directory, workers=2, network="egress", extra=["--options", str(options)]).start()
-        try:
+        with Cluster(tmp_path_factory.mktemp("network"), workers=2, network="egress", options=OPTIONS) as cluster:
             client = cluster.client()
             create(client, "f", {"app.py": APP}, Timeout=20)
 
@@ -147,8 +143,6 @@ def function(world, tmp_path_factory):
                 return got
 
             yield cluster, client, call
-        finally:
-            cluster.stop()
 
 
 def connect(call, host, port):
@@ -313,15 +307,12 @@ def test_a_sandbox_has_no_more_than_its_bandwidth(function):
 
 def test_an_isolated_worker_gives_loopback_alone(world, tmp_path):
     with inside(world[0]):
-        cluster = Cluster(tmp_path).start()
-        try:
+        with Cluster(tmp_path) as cluster:
             client = cluster.client()
             create(client, "f", {"app.py": APP})
             assert (
                 invoke(client, "f", {"do": "connect", "host": "192.0.2.2", "port": 7001})[1] == "Network is unreachable"
             )
-        finally:
-            cluster.stop()
 
 
 DEPENDENT = """

@@ -57,8 +57,7 @@ def call(tmp_path_factory):
                 servers.append(s3(directory / "s3"))
                 until(lambda: listens(5432) and listens(9000), "PostgreSQL and S3 listen")
             with inside(machine):
-                cluster = Cluster(directory / "cluster", network="egress").start()
-                try:
+                with Cluster(directory / "cluster", network="egress") as cluster:
                     client = cluster.client()
                     variables = {"Variables": {"SECRET": SECRET}}
                     create(client, "f", package(), Timeout=30, MemorySize=512, Environment=variables)
@@ -70,8 +69,6 @@ def call(tmp_path_factory):
                         return got
 
                     yield call
-                finally:
-                    cluster.stop()
         finally:
             # PostgreSQL takes its shared memory away when it is asked to end. The S3 server does not always hear it.
             for server, number in zip(servers, (signal.SIGINT, signal.SIGKILL)):

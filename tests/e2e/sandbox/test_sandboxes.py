@@ -48,13 +48,9 @@ def handler(event, context):
 def cluster(tmp_path_factory):
     for program in RUNTIMES.values():
         assert os.path.exists(program), f"{program} is not here: make test installs it"
-    directory = tmp_path_factory.mktemp("sandboxes")
-    options = directory / "options.toml"
-    options.write_text(OPTIONS)
     # Two gateways: each node is a process of its own.
-    cluster = Cluster(directory, gateways=2, extra=["--options", str(options)]).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("sandboxes"), gateways=2, options=OPTIONS) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="module")

@@ -1,14 +1,13 @@
 """Sandboxes that are not needed any more end, and what runs beside them does not notice."""
 
-from support.harness import create, nodes, until
-from support.quotas import TIMED, Load, start
+from support.harness import Cluster, create, nodes, until
+from support.quotas import TIMED, Load
 
 CLIENTS = 8
 
 
 def test_idle_sandboxes_end_while_others_work(tmp_path, name):
-    cluster = start(tmp_path, '[worker]\nidle_timeout = "1s"\n')
-    try:
+    with Cluster(tmp_path, options='[worker]\nidle_timeout = "1s"\n') as cluster:
         create(cluster.client(), name, {"app.py": TIMED}, Timeout=10)
 
         def worker(condition):
@@ -27,5 +26,3 @@ def test_idle_sandboxes_end_while_others_work(tmp_path, name):
         )
         for load in (steady, rush):
             assert not load.errors and not load.throttles, (load.errors[:3], load.throttles[:3])
-    finally:
-        cluster.stop()

@@ -136,9 +136,8 @@ def runtimes(prefix, but=""):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("start-caches")).start()
-    yield cluster.with_role()
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("start-caches")) as cluster:
+        yield cluster.with_role()
 
 
 @pytest.fixture(scope="module")

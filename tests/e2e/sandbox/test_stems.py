@@ -66,13 +66,8 @@ def packs(tmp_path_factory):
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory, packs):
     # Two gateways: each node is a process of its own.
-    cluster = Cluster(tmp_path_factory.mktemp("stems"), gateways=2)
-    command = cluster.command()
-    place = command.index("--runtimes-dir") + 1
-    cluster.command = lambda: [*command[:place], str(packs), *command[place + 1 :]]
-    cluster.start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("stems"), gateways=2, runtimes=packs) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="module")
@@ -282,7 +277,7 @@ def test_new_sources_are_compiled_and_hostile_ones_are_skipped(cluster, client):
     create(client, "compiled", files)
 
     def trees():
-        return list((cluster.data_dir / "data").glob("**/code/*/deep/__pycache__/m.cpython-311.pyc"))
+        return list((cluster.data).glob("**/code/*/deep/__pycache__/m.cpython-311.pyc"))
 
     # What was compiled is written when all of it is, the hostile sources included.
     made = until(trees, "byte code of the package", 150)

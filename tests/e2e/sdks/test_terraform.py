@@ -33,12 +33,8 @@ def services(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory, services):
-    path = tmp_path_factory.mktemp("terraform")
-    options = path / "options.toml"
-    options.write_text(services.options())
-    cluster = Cluster(path, extra=["--options", str(options)]).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("terraform"), options=services.options()) as cluster:
+        yield cluster
 
 
 class Terraform:
@@ -219,8 +215,7 @@ def test_alarms_watch_a_function_in_a_vpc(cluster, terraform):
 
 
 def test_a_bucket_and_a_table_of_hearth_up_are_as_they_were_created(services, tmp_path):
-    cluster = Cluster(tmp_path / "cluster").start()
-    try:
+    with Cluster(tmp_path / "cluster") as cluster:
         terraform = Terraform(cluster, services, tmp_path)
         (terraform.directory / "main.tf").write_text(STORAGE.read_text())
         (terraform.directory / "queue.tf").unlink()
@@ -228,5 +223,3 @@ def test_a_bucket_and_a_table_of_hearth_up_are_as_they_were_created(services, tm
         terraform.apply()
         terraform.is_settled()
         terraform("destroy", "-auto-approve", "-input=false", "-no-color")
-    finally:
-        cluster.stop()

@@ -107,7 +107,7 @@ class Project:
 
     def under_exec(self):
         """Runs the tools with HTTPS, which the bucket of `cdk bootstrap` demands."""
-        self.prefix = [HEARTH, "exec", "--data-dir", self.cluster.data_dir / "data", "--"]
+        self.prefix = [HEARTH, "exec", "--data-dir", self.cluster.data, "--"]
         return self
 
     def tell(self, *command, **options):

@@ -114,7 +114,7 @@ def test_a_policy_for_one_secret_opens_no_other(cluster, secrets, unique):
 def test_no_disk_has_a_secret_in_clear(cluster, secrets, unique):
     marker = f"marker-{uuid.uuid4().hex}"
     secrets.create_secret(Name=unique, SecretString=marker, Description=f"shown-{marker[7:]}")
-    data = cluster.data_dir / "data"
+    data = cluster.data
     assert holders(cluster.info["access_key_id"], data), "the search finds plain text"
     assert holders(marker[7:], data) == []
 

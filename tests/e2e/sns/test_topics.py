@@ -27,9 +27,8 @@ TRUST = {
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("topics")).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("topics")) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="module")

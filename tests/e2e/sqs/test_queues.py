@@ -23,9 +23,8 @@ FAILS = "def handler(event, context): raise ValueError('as it should')"
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("queues"), controllers=3).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("queues"), controllers=3) as cluster:
+        yield cluster
 
 
 TRUST = {

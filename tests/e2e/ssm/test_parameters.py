@@ -169,12 +169,9 @@ def test_the_cli_puts_and_gets(cluster, path):
 
 def test_parameters_are_there_after_a_restart(tmp_path):
     """The second start has the first one's disks, on which no secret is in clear."""
-    cluster = Cluster(tmp_path).start()
-    try:
+    with Cluster(tmp_path) as cluster:
         ssm = cluster.client(service="ssm")
         ssm.put_parameter(Name="/a/b", Value="hush-hush-hush", Type="SecureString")
-    finally:
-        cluster.stop()
     files = [file for file in tmp_path.rglob("*") if file.is_file()]
     assert files and not [file for file in files if b"hush-hush-hush" in file.read_bytes()]
     cluster.start()

@@ -19,11 +19,10 @@ PART = 8 << 20
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(
+    with Cluster(
         tmp_path_factory.mktemp("embedded"), extra=["--region", "eu-central-1", "--account-id", "123456789012"]
-    ).start()
-    yield cluster
-    cluster.stop()
+    ) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="module")

@@ -13,11 +13,10 @@ from support.object_events import APP, configure
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    directory = tmp_path_factory.mktemp("object-events")
-    (directory / "options.toml").write_text('[gateway]\ns3_events_token = "of-the-server"\n')
-    cluster = Cluster(directory, extra=["--options", str(directory / "options.toml")]).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(
+        tmp_path_factory.mktemp("object-events"), options='[gateway]\ns3_events_token = "of-the-server"\n'
+    ) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="module")

@@ -33,9 +33,8 @@ slow = pytest.mark.skipif(not os.environ.get("HEARTH_TEST_STORAGE_ROLE"), reason
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = RoleCluster(tmp_path_factory.mktemp("role"), gateways=2).start().with_role()
-    yield cluster
-    cluster.stop()
+    with RoleCluster(tmp_path_factory.mktemp("role"), gateways=2) as cluster:
+        yield cluster.with_role()
 
 
 def clients(cluster, gateway=0):
@@ -82,7 +81,7 @@ def backup(cluster, file):
 
 
 def certificate(cluster, role, ca=None):
-    data = cluster.data_dir / "data"
+    data = cluster.data
     cluster_id, out = json.loads((data / "cluster.json").read_text())["cluster_id"], cluster.data_dir / f"as-{role}"
     if ca:
         assert run("ca", "init", "--dir", ca, "--cluster-id", cluster_id).returncode == 0
@@ -282,8 +281,7 @@ def test_a_restore_rejects_bad_input_and_leaves_nothing(cluster, tmp_path):
 
 @slow
 def test_requests_succeed_while_certificates_are_renewed_and_expire(tmp_path):
-    cluster = RoleCluster(tmp_path, gateways=2, extra=["--certificate-life", "30s"]).start()
-    try:
+    with RoleCluster(tmp_path, gateways=2, extra=["--certificate-life", "30s"]) as cluster:
         expired, issued = time.monotonic() + 35, set()
         create_all(cluster, "renewed")
         first, second = clients(cluster)[0], clients(cluster, 1)[0]
@@ -302,5 +300,3 @@ def test_requests_succeed_while_certificates_are_renewed_and_expire(tmp_path):
         cluster.storage.stop()
         cluster.storage.start()
         write_and_read()
-    finally:
-        cluster.stop()

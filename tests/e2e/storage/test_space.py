@@ -21,9 +21,8 @@ KEY = {"id": {"S": "k"}}
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("space")).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("space")) as cluster:
+        yield cluster
 
 
 def error(call, **members):

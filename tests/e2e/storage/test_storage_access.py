@@ -24,9 +24,8 @@ ALICE, BOB = ({"id": {"S": name}} for name in ("alice", "bob"))
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("storage")).start()
-    yield cluster
-    cluster.stop()
+    with Cluster(tmp_path_factory.mktemp("storage")) as cluster:
+        yield cluster
 
 
 def allow(action, resource="*", effect="Allow", **conditions):

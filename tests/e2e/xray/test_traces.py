@@ -100,12 +100,9 @@ def collector():
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory, collector):
-    folder = tmp_path_factory.mktemp("traces")
-    (folder / "options.toml").write_text('[worker.oci.runc]\nprogram = "/usr/sbin/runc"\n')
-    arguments = ["--otlp-endpoint", collector.endpoint, "--options", str(folder / "options.toml")]
-    cluster = Cluster(folder, 1, 1, 1, arguments).start()
-    yield cluster
-    cluster.stop()
+    options, extra = '[worker.oci.runc]\nprogram = "/usr/sbin/runc"\n', ["--otlp-endpoint", collector.endpoint]
+    with Cluster(tmp_path_factory.mktemp("traces"), extra=extra, options=options) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="module")
