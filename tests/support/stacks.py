@@ -57,8 +57,8 @@ class Services:
 
 
 class Stack:
-    def __init__(self, api, name):
-        self.calls, self.name, self.id = api("cloudformation"), name, None
+    def __init__(self, api, name, poll_seconds=0.15):
+        self.calls, self.name, self.id, self.poll_seconds = api("cloudformation"), name, None, poll_seconds
 
     def deploy(self, template):
         call = self.calls.update_stack if self.id else self.calls.create_stack
@@ -85,7 +85,7 @@ class Stack:
             found = self.calls.describe_stacks(StackName=self.id)["Stacks"][0]["StackStatus"]
             return not found.endswith("_IN_PROGRESS") and found
 
-        return until(status, f"{self.name} settled", 240, every=0.15)
+        return until(status, f"{self.name} settled", 240, every=self.poll_seconds)
 
     def failures(self):
         """The failures of the last operation."""
@@ -188,9 +188,10 @@ def used_support(case, name):
     return {key: value for key, value in case.support.items() if text is None or f'"{key}"' in text}
 
 
-def template(case, state, prefix="X", poison=None, is_broken=False):
+def template(case, state, prefix="X", poison=None, is_broken=False, first=0):
+    """One resource for each property of the case. They are numbered from `first`."""
     resources = {}
-    for number, (name, values) in enumerate(case.values.items()):
+    for number, (name, values) in enumerate(case.values.items(), first):
         properties = {**case.base, **case.needs.get(name, {})}
         if state != BASE:
             properties[name] = values[min(state, len(values)) - 1]
@@ -208,10 +209,10 @@ def template(case, state, prefix="X", poison=None, is_broken=False):
     return {"Resources": resources}
 
 
-def observe(api, case, stack, ids):
+def observe(api, case, stack, ids, first=0):
     """The state of the resource for each property. Generated names and ids are replaced by placeholders."""
     states = {}
-    for number, name in enumerate(case.values):
+    for number, name in enumerate(case.values, first):
         own = {key[0].replace("Y", "X"): id for key, id in ids.items() if key[1:] == str(number)}
         try:
             text = json.dumps(normalized(case.read(api, own["X"], own)), sort_keys=True)

@@ -55,6 +55,7 @@ def handler(event, context):
 """
 SLEEP_SECONDS = 30
 LOSS_WINDOW_SECONDS = 10
+STACKS = 8
 
 
 def run(*words, env=None):
@@ -125,7 +126,7 @@ def result_of(api, execution):
 
 
 def start_timers(api):
-    """Starts a schedule, a rule and a durable execution, and returns the execution's ARN once it sleeps."""
+    """Starts a schedule and a rule, and creates the function that sleeps."""
     create_durable(api, "sleeper", SLEEPER)
     api("scheduler").create_schedule(
         Name="minutely",
@@ -135,7 +136,6 @@ def start_timers(api):
     )
     api("events").put_rule(Name="minutely", ScheduleExpression="rate(1 minute)")
     api("events").put_targets(Rule="minutely", Targets=[{"Id": "1", "Arn": arn("sqs", "rule")}])
-    return start_execution(api, "sleeper", {"seconds": SLEEP_SECONDS}, "WaitStarted")
 
 
 def check_timers(api, execution, destroyed):
@@ -198,7 +198,7 @@ def start_messages(api):
     destination = {"BucketARN": "arn:aws:s3:::data", "RoleARN": ROLE, "Prefix": "firehose/"}
     api("firehose").create_delivery_stream(
         DeliveryStreamName="buffer",
-        ExtendedS3DestinationConfiguration={**destination, "BufferingHints": {"IntervalInSeconds": 60, "SizeInMBs": 5}},
+        ExtendedS3DestinationConfiguration={**destination, "BufferingHints": {"IntervalInSeconds": 45, "SizeInMBs": 5}},
     )
     api("firehose").put_record(DeliveryStreamName="buffer", Record={"Data": b"buffered"})
 
@@ -265,35 +265,42 @@ def check_records(api):
     until(records, "logs, metrics and the bill", every=0.5)
 
 
-class Sample:
-    """A stack with one resource of a type."""
+class Samples:
+    """A stack with one resource of each of these types. A stack for each type would cost far more commits and polls."""
 
-    def __init__(self, api, number, case):
-        self.case = dataclasses.replace(case, values=dict(list(case.values.items())[:1]))
-        self.stack = Stack(api, f"s{number}")
-        self.stack.expect(template(self.case, BASE), "CREATE_COMPLETE")
-        if case.data:
-            case.data[0](api, self.stack.ids()["X0"])
-        self.before = self.state(api)
+    def __init__(self, api, name, cases):
+        self.cases = [dataclasses.replace(case, values=dict(list(case.values.items())[:1])) for case in cases]
+        self.stack = Stack(api, name, poll_seconds=1)
+        self.stack.expect(self.template(BASE), "CREATE_COMPLETE")
+        ids = self.stack.ids()
+        for number, case in enumerate(self.cases):
+            if case.data:
+                case.data[0](api, ids[f"X{number}"])
+        self.before = [self.state(api, ids, number) for number in range(len(cases))]
 
-    def state(self, api):
-        text = json.dumps(observe(api, self.case, self.stack, self.stack.ids()))
-        assert '"missing: ' not in text, self.case.kind
+    def template(self, state):
+        parts = [template(case, state, first=number)["Resources"] for number, case in enumerate(self.cases)]
+        return {"Resources": {name: resource for part in parts for name, resource in part.items()}}
+
+    def state(self, api, ids, number):
+        text = json.dumps(observe(api, self.cases[number], self.stack, ids, first=number))
+        assert '"missing: ' not in text, self.cases[number].kind
         return text.replace(":" + api.cluster.info["endpoint"].rsplit(":", 1)[1], ":PORT")
 
     def check(self, api):
-        """The resource is as it was, and can be changed and deleted."""
+        """The resources are as they were, and can be changed and deleted."""
         self.stack.calls = api("cloudformation")
+        ids = self.stack.ids()
+        for number, case in enumerate(self.cases):
 
-        def is_unchanged():
-            assert self.state(api) == self.before
-            return True
+            def is_unchanged():
+                assert self.state(api, ids, number) == self.before[number]
+                return True
 
-        # A function is pending until a worker has its code.
-        until(is_unchanged, f"{self.case.kind} is as it was", every=0.5)
-        assert not self.case.data or self.case.data[1](api, self.stack.ids()["X0"]), self.case.kind
-        if self.case.values:
-            self.stack.expect(template(self.case, FIRST), "UPDATE_COMPLETE")
+            # A function is pending until a worker has its code.
+            until(is_unchanged, f"{case.kind} is as it was", every=0.5)
+            assert not case.data or case.data[1](api, ids[f"X{number}"]), case.kind
+        self.stack.expect(self.template(FIRST), "UPDATE_COMPLETE")
         assert self.stack.delete() == "DELETE_COMPLETE", self.stack.failures()
 
 
@@ -326,15 +333,18 @@ def cleanup():
 @pytest.mark.long
 def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup):
     old, file = cleanup(Cluster(tmp_path / "old")).start(), tmp_path / "backup.tar"
-    api, pool = Services(old), concurrent.futures.ThreadPoolExecutor(8)
+    api, pool = Services(old), concurrent.futures.ThreadPoolExecutor(STACKS + 3)
     create_role_and_queues(api, "schedule", "rule", "items", "records", "events", "work", "ordered.fifo", "replayed")
+    # The rest of the setup shortens the wait for their next minute.
+    start_timers(api)
     uploaded = write_records(api)
     start_streams(api)
     create_shared(api)
-    samples = list(pool.map(lambda pair: Sample(api, *pair), enumerate(CASES.values())))
+    cases = list(CASES.values())
+    samples = list(pool.map(lambda n: Samples(api, f"s{n}", cases[n::STACKS]), range(STACKS)))
     until(lambda: time.time() > uploaded, "the workers have uploaded their records")
     start_messages(api)
-    execution = start_timers(api)
+    execution = start_execution(api, "sleeper", {"seconds": SLEEP_SECONDS}, "WaitStarted")
     # The execution may wake up here while the file is written. `check_timers` shows that it sleeps in the backup.
     done = run("backup", file, "--data-dir", old.data)
     assert done.returncode == 0, done.stderr
@@ -359,7 +369,7 @@ def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup):
         "messages": pool.submit(check_messages, api),
         "records": pool.submit(check_records, api),
         "timers": pool.submit(check_timers, api, execution, destroyed),
-        **{sample.case.kind: pool.submit(sample.check, api) for sample in samples},
+        **{sample.stack.name: pool.submit(sample.check, api) for sample in samples},
     }
     failures = [f"{name}: {check.exception()!r}" for name, check in checks.items() if check.exception()]
     assert not failures, "\n".join(failures)
