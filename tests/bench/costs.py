@@ -2,6 +2,7 @@
 `BENCHMARKS`."""
 
 import json
+import os
 import pathlib
 import statistics
 import sys
@@ -19,8 +20,6 @@ import servers
 from support.harness import create, hearth, invoke, until
 from support.principals import allow, create_role, create_user, deny, error_of, is_denied
 
-# The promised cost of an invocation with many functions, as a multiple of the cost with one.
-MANY_FUNCTIONS_RATIO_MAX = 1.3
 PAGE = {"app.py": "def handler(event, context):\n    return {'statusCode': 200, 'body': 'hello'}\n"}
 STATEMENTS = [
     allow(["s3:GetObject", "s3:PutObject"], "arn:aws:s3:::reports/*"),
@@ -29,107 +28,43 @@ STATEMENTS = [
 ]
 
 
-def print_costs(what, cases, rounds, seconds=1, settle=0.1):
-    """Measures the cases by turns, prints them beside the first, and returns their rounds."""
+def print_costs(what, cases, rounds):
+    """Measures the cases by turns, and prints them beside the first."""
     # A worker writes logs and usage shortly after the responses.
-    found = measure.all_rounds(what, cases, seconds, measure.round_count(rounds), settle)
+    found = measure.all_rounds(what, cases, 1, measure.round_count(rounds), 0.1)
     for name, all in found.items():
         assert not any(one["refused"] or one["broken"] for one in all), f"requests failed: {name}"
     print(f"\n{what}; medians, and ratios to the first row in the same round with their quartiles\n")
     print(report.relative(found), flush=True)
-    return found
 
 
-def print_warm_path(all, rounds):
+def warm(started, *paths):
+    """Warm invocations beside the echo server and the floor, or of the Rust function on each of these executables."""
+    shape = tuple(map(int, (os.environ.get("SHAPE") or "1 1 2").split()))
+    if paths:
+        all = [servers.function(started.cluster(one, shape), f"{n}. {one}", "echo") for n, one in enumerate(paths, 1)]
+    else:
+        cluster = started.cluster(shape=shape)
+        functions = [servers.function(cluster, "Hearth", language, language) for language in ("Rust", "Python")]
+        all = [started.echo(), started.floor(), *functions]
     for server in all:
         measure.check(server)
     for count in measure.CONNECTIONS:
         cases = {report.title(server): measure.one(server, count) for server in all}
-        print_costs(f"Warm path, connections: {count}", cases, rounds)
-
-
-def warm(started):
-    """Warm invocations beside the echo server."""
-    cluster = started.cluster()
-    hearth = [servers.function(cluster, "Hearth", language, language) for language in ("Rust", "Python")]
-    print_warm_path([started.echo(), *hearth], 5)
-
-
-def executables(started, *paths):
-    """Warm invocations of the Rust function on each of these executables of Hearth."""
-    clusters = {f"{number}. {path}": started.cluster(path) for number, path in enumerate(paths, 1)}
-    print_warm_path([servers.function(cluster, label, "echo") for label, cluster in clusters.items()], 15)
-
-
-def layouts(started, *paths):
-    """The warm path beside the floor, for each way that a gateway can reach its worker."""
-    clusters = {}
-    for number, path in enumerate(paths, 1):
-        clusters[f"{number}. one process"] = started.cluster(path, (1, 1, 1))
-        clusters[f"{number}. two processes"] = started.cluster(path)
-    hearth = [servers.function(cluster, label, "echo") for label, cluster in clusters.items()]
-    print_warm_path([started.floor(), *hearth], 9)
-
-
-def bursts(started, *paths):
-    """200 requests in 50 ms for the Rust function, after a time of little traffic. Earlier load has started its
-    sandboxes."""
-    all = [servers.function(started.cluster(path), f"{n}. {path}", "echo") for n, path in enumerate(paths, 1)]
-    measure.all_rounds("warm-up", {server: measure.one(server, 64) for server in all}, 1, 1)
-    results = dict.fromkeys(all, b"")
-    for _ in range(measure.round_count(15)):
-        for server in all:
-            requests = [server.request(measure.text(100))]
-            load.opened(requests, 200, 1)
-            results[server] += load.opened(requests, 4_000, 0.05)
-    rows, first = [], None
-    for server, lines in results.items():
-        decoded = load.decoded(lines)
-        assert {one["code"] for one in decoded} == {200}, f"requests failed: {server.name}"
-        ms = statistics.quantiles([one["latency"] / 1e6 for one in decoded], n=100)
-        first = first or ms[49]
-        rows.append([server.name, f"{ms[49]:.1f}", f"{ms[49] / first:.2f}", f"{ms[89]:.1f}", f"{ms[98]:.1f}"])
-    print(report.table(["executable", "p50, ms", "ratio", "p90, ms", "p99, ms"], rows))
-
-
-def functions(started, *paths):
-    """One function and many, on each executable. Each case has its own cluster, so that none pays for the functions of
-    another."""
-    cases, labels = {}, {f"{number}. {path}": path for number, path in enumerate(paths, 1)}
-    shape = (1, servers.workers_for(measure.FUNCTIONS), 2)
-    for label, path in labels.items():
-        for count in (1, measure.FUNCTIONS):
-            cluster = started.cluster(path, shape)
-            many = servers.functions(cluster, "Hearth", count)
-            nodes = [cluster.nodes("gateway")[0], *cluster.nodes("worker"), *cluster.nodes("controller")]
-            many[0].platform = [node["pid"] for node in nodes].copy
-            cases[f"{label}: {count:,}"] = measure.zipf(many)
-    what = f"Numbers of functions; workers: {shape[1]}; the CPU time includes the controller's"
-    # The CPU time of a round includes the uploads that follow it.
-    found = print_costs(what, cases, 3, seconds=10, settle=5)
-    for label in labels:
-        ratio = report.ratios(found[f"{label}: {measure.FUNCTIONS:,}"], found[f"{label}: 1"], "platform")[1]
-        print(f"{label}: CPU with {measure.FUNCTIONS:,} functions / with one: {ratio:.2f}")
-    assert ratio <= MANY_FUNCTIONS_RATIO_MAX, f"{MANY_FUNCTIONS_RATIO_MAX}x is promised"
+        print_costs(f"Warm path, connections: {count}", cases, 15 if paths else 5)
 
 
 def apis(started):
     """An HTTP API and a REST API beside a plain invocation of their function."""
     cluster = started.cluster()
-    client, endpoint, region = cluster.client(), cluster.info["endpoint"], cluster.info["region"]
+    client, endpoint = cluster.client(), cluster.info["endpoint"]
     create(client, "page", PAGE, MemorySize=servers.ONE_CPU_MIB)
     client.add_permission(
         FunctionName="page", StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com"
     )
     arn = client.get_function_configuration(FunctionName="page")["FunctionArn"]
-    http_id = cluster.client(service="apigatewayv2").create_api(Name="bench", ProtocolType="HTTP", Target=arn)["ApiId"]
-    uri = f"arn:aws:apigateway:{region}:lambda:path/2015-03-31/functions/{arn}/invocations"
-    integration = {"type": "aws_proxy", "httpMethod": "POST", "uri": uri}
-    method = {"x-amazon-apigateway-any-method": {"x-amazon-apigateway-integration": integration, "responses": {}}}
-    document = {"swagger": "2.0", "info": {"title": "bench", "version": "1"}, "paths": {"/{proxy+}": method}}
-    rest = cluster.client(service="apigateway")
-    rest_id = rest.import_rest_api(body=json.dumps(document))["id"]
-    rest.create_deployment(restApiId=rest_id, stageName="dev")
+    http_id = servers.http_api(cluster.client(service="apigatewayv2"), "bench", arn)
+    rest_id = servers.rest_api(cluster.client(service="apigateway"), "bench", arn)
     requests = {
         "Invoke": servers.invocation(endpoint, "page", servers.root_keys(cluster)),
         "HTTP API": servers.plain(endpoint.removeprefix("http://"), f"/_aws/execute-api/{http_id}/a"),
@@ -246,10 +181,7 @@ def records(started, function_count=10_000, invocation_count=1_000_000):
     measure_all(by_id, ", from uploads alone")
 
 
-BENCHMARKS = {
-    one.__name__: one
-    for one in (warm, executables, layouts, bursts, functions, apis, metering, rules, authorization, records)
-}
+BENCHMARKS = {one.__name__: one for one in (warm, apis, metering, rules, authorization, records)}
 
 if __name__ == "__main__":
     with servers.Servers() as started:

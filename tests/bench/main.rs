@@ -3,10 +3,8 @@
 //!
 //! - `bench echo`, `bench floor-gateway` and `bench floor-worker`: the harness's reference servers;
 //! - `bench cold`: all measurements of starts, compared with their references;
-//! - `bench cold rust python-hit`: these first responses alone;
-//! - `bench disk`: synced writes to the controller's storage engines and to a plain file.
+//! - `bench cold rust python-hit`: these first responses alone.
 
-mod disk;
 mod echo;
 mod fake_runtime;
 mod floor;
@@ -37,8 +35,7 @@ fn main() -> anyhow::Result<()> {
                 runtime.block_on(starts::first_responses(&only))
             }
         }
-        Some("disk") => disk::bench(),
-        _ => anyhow::bail!("use one of: echo, floor-gateway, floor-worker, cold, disk"),
+        _ => anyhow::bail!("use one of: echo, floor-gateway, floor-worker, cold"),
     }
 }
 

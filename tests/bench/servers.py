@@ -130,6 +130,22 @@ def root_keys(cluster):
     return info["access_key_id"], info["secret_access_key"]
 
 
+def http_api(client, name, function_arn):
+    """Creates an HTTP API that sends every request to a function, and returns its id."""
+    return client.create_api(Name=name, ProtocolType="HTTP", Target=function_arn)["ApiId"]
+
+
+def rest_api(client, name, function_arn):
+    """Creates such a REST API, with the stage `dev`, and returns its id."""
+    uri = f"arn:aws:apigateway:us-east-1:lambda:path/2015-03-31/functions/{function_arn}/invocations"
+    integration = {"type": "aws_proxy", "httpMethod": "POST", "uri": uri}
+    method = {"x-amazon-apigateway-any-method": {"x-amazon-apigateway-integration": integration, "responses": {}}}
+    document = {"swagger": "2.0", "info": {"title": name, "version": "1"}, "paths": {"/{proxy+}": method}}
+    id = client.import_rest_api(body=json.dumps(document))["id"]
+    client.create_deployment(restApiId=id, stageName="dev")
+    return id
+
+
 class Servers(contextlib.ExitStack):
     """Starts servers, and ends them at its exit."""
 
