@@ -29,8 +29,9 @@ def cluster(tmp_path_factory):
         yield cluster
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def client(cluster):
+    """Lambda's client for the module's own `cluster`, or for the shared one."""
     return cluster.client()
 
 

@@ -17,7 +17,7 @@ import load
 import measure
 import report
 import servers
-from support.harness import create, hearth, invoke, until
+from support.harness import create, hearth, invoke, permit_service, until
 from support.principals import allow, create_role, create_user, deny, error_of, is_denied
 
 PAGE = {"app.py": "def handler(event, context):\n    return {'statusCode': 200, 'body': 'hello'}\n"}
@@ -59,9 +59,7 @@ def apis(started):
     cluster = started.cluster()
     client, endpoint = cluster.client(), cluster.info["endpoint"]
     create(client, "page", PAGE, MemorySize=servers.ONE_CPU_MIB)
-    client.add_permission(
-        FunctionName="page", StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com"
-    )
+    permit_service(client, "page", "apigateway")
     arn = client.get_function_configuration(FunctionName="page")["FunctionArn"]
     http_id = servers.http_api(cluster.client(service="apigatewayv2"), "bench", arn)
     rest_id = servers.rest_api(cluster.client(service="apigateway"), "bench", arn)

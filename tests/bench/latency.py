@@ -11,6 +11,7 @@ import time
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
 from support.harness import ROLE, create, running, until
+from support.resources import create_table
 
 EVENTS = 200
 # The function reads the same clock as the client.
@@ -36,13 +37,7 @@ def put_object(aws, name, arn):
 
 def put_item(aws, name, arn):
     tables = aws("dynamodb")
-    table = tables.create_table(
-        TableName="latency",
-        BillingMode="PAY_PER_REQUEST",
-        StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"},
-        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
-    )
+    table = create_table(tables, "latency", stream="NEW_IMAGE")
     read(aws, name, table["TableDescription"]["LatestStreamArn"], StartingPosition="TRIM_HORIZON")
     return lambda mark: tables.put_item(TableName="latency", Item={"id": {"S": mark}})
 

@@ -6,6 +6,7 @@ import shutil
 import pytest
 
 from support.sdks import BUILD_SECONDS, NODE, OUT, SOURCES, needed, run
+from support.stand_in import StandIn
 
 
 @pytest.hookimpl(trylast=True)
@@ -46,3 +47,31 @@ def provider_folder(worker_id):
     shutil.copytree(SOURCES / "oidc", folder, dirs_exist_ok=True)
     run(["npm", "ci", "--no-audit", "--no-fund"], BUILD_SECONDS, cwd=folder)
     return folder
+
+
+@pytest.fixture(scope="module")
+def iam(cluster):
+    return cluster.client(service="iam")
+
+
+@pytest.fixture(scope="module")
+def sqs(cluster):
+    return cluster.client(service="sqs")
+
+
+@pytest.fixture(scope="module")
+def s3(cluster):
+    return cluster.client(service="s3")
+
+
+@pytest.fixture(scope="module")
+def stacks(cluster):
+    return cluster.client(service="cloudformation")
+
+
+@pytest.fixture(scope="module")
+def services(tmp_path_factory):
+    """A stand-in for external servers of AWS's APIs."""
+    stand_in = StandIn(tmp_path_factory.mktemp("services"))
+    yield stand_in
+    stand_in.stop()

@@ -17,6 +17,7 @@ import pytest
 from support.broker_servers import KAFKA, Kafka
 from support.harness import Cluster, Threads, create, until
 from support.iam import TRUST, document
+from support.resources import create_table
 
 COUNT = int(os.environ.get("EVENTS", "150"))
 KILL_EVERY_S = 3
@@ -215,13 +216,7 @@ def passes_on(aws, name, **mapping):
 
 def of_stream(aws):
     stream = {"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"}
-    made = aws("dynamodb").create_table(
-        TableName="soak",
-        BillingMode="PAY_PER_REQUEST",
-        StreamSpecification=stream,
-        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
-    )
+    made = create_table(aws("dynamodb"), "soak", StreamSpecification=stream)
     # Keys keep their order in several batches at a time.
     url = passes_on(
         aws, "streamed", EventSourceArn=made["TableDescription"]["LatestStreamArn"], ParallelizationFactor=4

@@ -3,7 +3,6 @@
 import os
 import shutil
 import socket
-import subprocess
 
 import boto3
 import pytest
@@ -11,7 +10,8 @@ import pytest
 from e2e.brokers.test_servers import KINESALITE, server
 from seaweed import ENDPOINT, KEY, SECRET, URL, s3_client
 from support.broker_servers import certificates
-from support.harness import HEARTH, ROOT, Cluster, free_port, until
+from support.harness import ROOT, Cluster, free_port, run_hearth, until
+from support.resources import create_table
 from support.sdks import BUILD_SECONDS, SOURCES, run
 
 DYNALITE = """
@@ -36,9 +36,7 @@ api_bind_addr = "127.0.0.1:{port}"
 def check(*arguments, key=KEY, secret=SECRET):
     """Returns the exit code, the features that are not `ok` with their verdicts, and the error."""
     env = {**os.environ, "AWS_ACCESS_KEY_ID": key, "AWS_SECRET_ACCESS_KEY": secret}
-    done = subprocess.run(
-        [HEARTH, "storage", "check", *arguments], env=env, capture_output=True, text=True, timeout=300
-    )
+    done = run_hearth("storage", "check", *arguments, check=False, env=env, timeout=300)
     print(done.stdout, done.stderr)
     assert secret not in done.stdout + done.stderr
     lines = [line.split(":")[0].split(maxsplit=2) for line in done.stdout.splitlines()]
@@ -107,12 +105,7 @@ def test_a_server_with_a_private_ca_is_trusted_only_with_that_ca(npm, tmp_path):
 
         options = f'[gateway.endpoints.dynamodb]\n{ENDPOINT.replace(URL, url)}ca = "{npm}/ca.crt"\n'
         with Cluster(tmp_path / "cluster", options=options) as cluster:
-            cluster.client(service="dynamodb").create_table(
-                TableName="over-tls",
-                BillingMode="PAY_PER_REQUEST",
-                AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
-                KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-            )
+            create_table(cluster.client(service="dynamodb"), "over-tls")
         keys = {"aws_access_key_id": KEY, "aws_secret_access_key": SECRET}
         direct = boto3.client("dynamodb", "us-east-1", endpoint_url=url, verify=str(npm / "ca.crt"), **keys)
         assert direct.list_tables()["TableNames"] == ["over-tls"]

@@ -7,22 +7,13 @@ import threading
 import boto3
 from botocore.config import Config
 
-from support.harness import HEARTH, Cluster, Threads, create, invoke
+from support.harness import Cluster, Threads, create, invoke, run_hearth
 from support.principals import Principal, error_of
 
 
 def accounts(cluster, *arguments, check=True):
     """Runs `hearth accounts`."""
-    done = subprocess.run(
-        [str(HEARTH), "accounts", *map(str, arguments)],
-        env=cluster.env(),
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        timeout=120,
-    )
-    assert not check or done.returncode == 0, (arguments, done.stdout, done.stderr)
-    return done
+    return run_hearth("accounts", *arguments, check=check, env=cluster.env(), stdin=subprocess.DEVNULL)
 
 
 class Account:

@@ -7,7 +7,7 @@ import urllib.parse
 
 import aws_durable_execution_sdk_python as durable_sdk
 
-from support import album
+from support import album, resources
 from support.harness import create, invoke, until
 from support.principals import allow, create_role
 
@@ -78,12 +78,7 @@ Resources:
 
 def create_table(cluster, name, item=None):
     tables = cluster.client(service="dynamodb")
-    tables.create_table(
-        TableName=name,
-        BillingMode="PAY_PER_REQUEST",
-        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
-    )
+    resources.create_table(tables, name)
     tables.get_waiter("table_exists").wait(TableName=name, WaiterConfig=album.OFTEN)
     if item:
         tables.put_item(TableName=name, Item=item)

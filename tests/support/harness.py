@@ -349,6 +349,20 @@ def create(client, name, files, runtime="python3.11", handler="app.handler", wai
     return response
 
 
+def permit_service(client, function, service, **members):
+    """Lets a service, such as "sns", invoke a function."""
+    principal = f"{service}.amazonaws.com"
+    client.add_permission(
+        FunctionName=function, StatementId=service, Action="lambda:InvokeFunction", Principal=principal, **members
+    )
+
+
+def log_messages(logs, group, **members):
+    """The messages of all pages of a log group."""
+    pages = logs.get_paginator("filter_log_events").paginate(logGroupName=group, **members)
+    return [event["message"] for page in pages for event in page["events"]]
+
+
 def active(client, name):
     def settled():
         document = client.get_function_configuration(FunctionName=name)
@@ -369,15 +383,23 @@ def invoke(client, name, payload=None, **members):
     return response, (json.loads(text) if text else None)
 
 
-def hearth(cluster, *command, check=True):
-    done = subprocess.run(
-        [str(HEARTH), *map(str, command), "--data-dir", str(cluster.data)],
-        capture_output=True,
-        text=True,
-        timeout=60,
-    )
-    assert not check or done.returncode == 0, (command, done.stdout, done.stderr)
+def invoke_ok(client, name, payload=None, **members):
+    """The parsed payload of an invocation that must succeed."""
+    response, result = invoke(client, name, payload, **members)
+    assert "FunctionError" not in response, result
+    return result
+
+
+def run_hearth(*words, check=True, timeout=150, **options):
+    """Runs the executable and captures its output. With `check`, it must succeed."""
+    done = subprocess.run([HEARTH, *map(str, words)], capture_output=True, text=True, timeout=timeout, **options)
+    assert not check or done.returncode == 0, (words, done.stdout, done.stderr)
     return done
+
+
+def hearth(cluster, *command, check=True):
+    """Runs a command as the operator of a cluster."""
+    return run_hearth(*command, "--data-dir", cluster.data, check=check, timeout=60)
 
 
 def under_exec(cluster, *command, **options):

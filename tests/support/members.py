@@ -7,7 +7,7 @@ import subprocess
 import urllib.error
 import urllib.request
 
-from support.harness import HEARTH, free_port, until
+from support.harness import HEARTH, free_port, run_hearth, until
 
 
 class Joining:
@@ -19,12 +19,7 @@ class Joining:
         self.id, self.addr, self.admin = id, f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
         self.dir = directory / f"controller-{id}"
         self.dir.mkdir()
-        made = subprocess.run(
-            [str(HEARTH), "token", "create", "--role", "controller", "--data-dir", str(data)],
-            capture_output=True,
-            text=True,
-            check=True,
-        )
+        made = run_hearth("token", "create", "--role", "controller", "--data-dir", data)
         (self.dir / "token").write_text(made.stdout)
         config = self.dir / "controller.toml"
         config.write_text(
@@ -58,9 +53,7 @@ class Joining:
 
 def controllers(*words):
     def answered():
-        done = subprocess.run(
-            [str(HEARTH), "controllers", *map(str, words)], capture_output=True, text=True, timeout=150
-        )
+        done = run_hearth("controllers", *words, check=False)
         # It looks for one that responds within three seconds before it asks for anything.
         return "no controller responds" not in done.stderr and done
 

@@ -5,7 +5,7 @@ import subprocess
 import types
 import uuid
 
-from support.access import allow, document
+from support.principals import allow, policy
 
 
 @contextlib.contextmanager
@@ -31,6 +31,6 @@ def trust_provider(account, issuer):
         "Principal": {"Federated": arn},
         "Condition": {"StringEquals": {f"{issuer.removeprefix('http://')}:sub": "alice"}},
     }
-    role = iam.create_role(RoleName=name, AssumeRolePolicyDocument=document(statement))["Role"]["Arn"]
-    iam.put_role_policy(RoleName=name, PolicyName="p", PolicyDocument=document(allow("lambda:ListFunctions")))
+    role = iam.create_role(RoleName=name, AssumeRolePolicyDocument=policy(statement))["Role"]["Arn"]
+    iam.put_role_policy(RoleName=name, PolicyName="p", PolicyDocument=policy(allow("lambda:ListFunctions")))
     return types.SimpleNamespace(issuer=issuer, arn=arn, role=role, role_name=name)

@@ -24,12 +24,28 @@ def deny(action="*", resource="*", **more):
     return {"Effect": "Deny", "Action": action, "Resource": resource, **more}
 
 
+def trust(principal):
+    return policy({"Effect": "Allow", "Principal": principal, "Action": "sts:AssumeRole"})
+
+
+def as_somebody(cluster, service, credentials, endpoint=None):
+    """A client with these credentials. Unlike those of a `Principal`, it validates its parameters."""
+    return boto3.client(
+        service,
+        endpoint_url=endpoint or cluster.info["endpoint"],
+        region_name=cluster.info["region"],
+        aws_access_key_id=credentials["AccessKeyId"],
+        aws_secret_access_key=credentials["SecretAccessKey"],
+        aws_session_token=credentials.get("SessionToken"),
+        config=Config(retries={"max_attempts": 0}),
+    )
+
+
 def create_role(cluster, principal, *statements, name=None, **members):
     """Returns the ARN of a new role. `principal` is a service such as "events", or the element `Principal`."""
     iam, name = cluster.client(service="iam"), name or f"r-{uuid.uuid4().hex[:10]}"
     principal = {"Service": f"{principal}.amazonaws.com"} if isinstance(principal, str) else principal
-    trust = policy({"Effect": "Allow", "Principal": principal, "Action": "sts:AssumeRole"})
-    arn = iam.create_role(RoleName=name, AssumeRolePolicyDocument=trust, **members)["Role"]["Arn"]
+    arn = iam.create_role(RoleName=name, AssumeRolePolicyDocument=trust(principal), **members)["Role"]["Arn"]
     if statements:
         iam.put_role_policy(RoleName=name, PolicyName="own", PolicyDocument=policy(*statements))
     return arn

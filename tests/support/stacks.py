@@ -11,14 +11,19 @@ from support.harness import ROOT, until, zipped
 from support.stack_cases import LAYER_KEY, shared_template
 
 
-def ended(stacks, name, status, timeout=90):
+def settled(stacks, name, timeout=90, every=0.02):
     """The stack once it has a status that stays."""
 
-    def settled():
+    def look():
         stack = stacks.describe_stacks(StackName=name)["Stacks"][0]
         return not stack["StackStatus"].endswith("_IN_PROGRESS") and stack
 
-    stack = until(settled, f"{name} settled", timeout)
+    return until(look, f"{name} settled", timeout, every)
+
+
+def ended(stacks, name, status, timeout=90):
+    """The settled stack, which must have this status."""
+    stack = settled(stacks, name, timeout)
     events = stacks.describe_stack_events(StackName=name)["StackEvents"]
     failures = [event.get("ResourceStatusReason") for event in events if event["ResourceStatus"].endswith("FAILED")]
     assert stack["StackStatus"] == status, (stack.get("StackStatusReason"), failures)
@@ -81,11 +86,7 @@ class Stack:
         return self.settled()
 
     def settled(self):
-        def status():
-            found = self.calls.describe_stacks(StackName=self.id)["Stacks"][0]["StackStatus"]
-            return not found.endswith("_IN_PROGRESS") and found
-
-        return until(status, f"{self.name} settled", 240, every=self.poll_seconds)
+        return settled(self.calls, self.id, 240, self.poll_seconds)["StackStatus"]
 
     def failures(self):
         """The failures of the last operation."""

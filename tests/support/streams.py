@@ -2,7 +2,7 @@
 
 import json
 
-from support.harness import until
+from support.harness import log_messages, until
 
 # The function fails for every batch with a record of this text, or reports it.
 APP = """
@@ -30,8 +30,9 @@ def read(client, name, arn, **members):
 def batches(cluster, name):
     """The texts of each batch that the function got, in order."""
     logs = cluster.client(service="logs", retries=5)
-    pages = logs.get_paginator("filter_log_events").paginate(logGroupName=f"/aws/lambda/{name}", filterPattern="GOT")
-    return [json.loads(event["message"].split("GOT ", 1)[1]) for page in pages for event in page["events"]]
+    return [
+        json.loads(line.split("GOT ", 1)[1]) for line in log_messages(logs, f"/aws/lambda/{name}", filterPattern="GOT")
+    ]
 
 
 def wait(cluster, name, texts, what):

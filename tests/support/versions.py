@@ -1,8 +1,5 @@
 """Functions that report their version, and readers of Lambda's responses and errors."""
 
-import botocore.exceptions
-import pytest
-
 from support.harness import active, zipped
 
 APP = "def handler(event, context):\n    return ['{tag}', context.function_version, context.invoked_function_arn]\n"
@@ -16,13 +13,6 @@ def update(client, name, tag, **members):
     response = client.update_function_code(FunctionName=name, ZipFile=zipped(app(tag)), **members)
     active(client, name)
     return response
-
-
-def refused(call, **members):
-    with pytest.raises(botocore.exceptions.ClientError) as error:
-        call(**members)
-    response = error.value.response
-    return response["ResponseMetadata"]["HTTPStatusCode"], response["Error"]["Code"], response["Error"]["Message"]
 
 
 def arn(client, name):

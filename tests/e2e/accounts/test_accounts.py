@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from support import resources
 from support.accounts import Account, Flood, accounts, create_account, workload
 from support.harness import Cluster, create, hearth, invoke, until
 from support.metrics import series
@@ -36,14 +37,7 @@ def blue(cluster):
 
 
 def create_table(owner, name, **members):
-    return owner.client(service="dynamodb").create_table(
-        TableName=name,
-        BillingMode="PAY_PER_REQUEST",
-        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
-        StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"},
-        **members,
-    )["TableDescription"]
+    return resources.create_table(owner.client(service="dynamodb"), name, "NEW_IMAGE", **members)["TableDescription"]
 
 
 def printed(account, function):

@@ -13,9 +13,9 @@ import botocore.credentials
 import pytest
 from botocore.exceptions import ClientError
 
-from support.access import allow, as_somebody, document, trust
 from support.apigateway import Issuer, prefix, uri
 from support.harness import create, until
+from support.principals import allow, as_somebody, create_role, policy
 from support.urls import ask
 
 SERVICE = "apigateway.amazonaws.com"
@@ -53,15 +53,12 @@ def function(client):
 def user(cluster, *statements):
     iam, name = cluster.client(service="iam"), f"u-{uuid.uuid4().hex[:10]}"
     iam.create_user(UserName=name)
-    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document(*statements))
+    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=policy(*statements))
     return iam.create_access_key(UserName=name)["AccessKey"]
 
 
 def role(cluster, action, service=SERVICE):
-    iam, name = cluster.client(service="iam"), f"r-{uuid.uuid4().hex[:10]}"
-    arn = iam.create_role(RoleName=name, AssumeRolePolicyDocument=trust({"Service": service}))["Role"]["Arn"]
-    iam.put_role_policy(RoleName=name, PolicyName="p", PolicyDocument=document(allow(action)))
-    return arn
+    return create_role(cluster, {"Service": service}, allow(action))
 
 
 def rejected(text, call, **arguments):
@@ -194,7 +191,7 @@ def test_the_role_of_the_account_writes_access_logs(cluster, rest, name):
     logs, writer = cluster.client(service="logs"), role(cluster, "logs:*")
     deny = {**allow("logs:*", f"arn:aws:logs:*:*:log-group:{name}-closed:*"), "Effect": "Deny"}
     cluster.client(service="iam").put_role_policy(
-        RoleName=writer.split("/")[1], PolicyName="d", PolicyDocument=document(deny)
+        RoleName=writer.split("/")[1], PolicyName="d", PolicyDocument=policy(deny)
     )
     narrow = as_somebody(cluster, "apigateway", user(cluster, allow("apigateway:*")))
     place = method(rest)
@@ -257,11 +254,11 @@ def test_settings_that_restrict_access_are_enforced_or_rejected(cluster, rest, h
         "x-amazon-apigateway-integration": {"type": "aws_proxy", "uri": uri(function), "payloadFormatVersion": "2.0"}
     }
     openapi = {"openapi": "3.0.1", "info": {"title": "a"}, "paths": {"/users/{id}": {"get": operation}}}
-    policy = document(
+    document = policy(
         allow("execute-api:Invoke", Principal="*"),
         {**allow("execute-api:Invoke", "execute-api:/dev/GET/users/9", Principal="*"), "Effect": "Deny"},
     )
-    api = rest.import_rest_api(body=json.dumps({**openapi, "x-amazon-apigateway-policy": policy}))["id"]
+    api = rest.import_rest_api(body=json.dumps({**openapi, "x-amazon-apigateway-policy": document}))["id"]
     rest.create_deployment(restApiId=api, stageName="dev")
     statuses = [ask(prefix(cluster, api), f"/dev/users/{id}").status for id in ("8", "9", "%39", "9/")]
     assert statuses == [200, 403, 403, 403]

@@ -10,7 +10,7 @@ import urllib.parse
 
 import pytest
 
-from support.harness import create
+from support.harness import create, permit_service
 from support.principals import error_of
 
 ECHO = """
@@ -49,9 +49,7 @@ def rest(cluster):
 
 def function_uri(client, name, **members):
     arn = create(client, name, {"app.py": ECHO}, **members)["FunctionArn"]
-    client.add_permission(
-        FunctionName=arn, StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com"
-    )
+    permit_service(client, arn, "apigateway")
     return f"arn:aws:apigateway:us-east-1:lambda:path/2015-03-31/functions/{arn}/invocations"
 
 

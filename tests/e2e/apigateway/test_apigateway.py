@@ -14,7 +14,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from support.apigateway import Issuer, send, uri
-from support.harness import create, processes, until
+from support.harness import create, permit_service, processes, until
 
 # Responds with its event.
 ECHO = """
@@ -57,9 +57,7 @@ def functions(client):
     arns = {}
     for name, code in (("api-echo", ECHO), ("api-authorizer", AUTHORIZER), ("api-double", DOUBLE)):
         arns[name] = create(client, name, {"app.py": code})["FunctionArn"]
-        client.add_permission(
-            FunctionName=name, StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com"
-        )
+        permit_service(client, name, "apigateway")
     return arns
 
 
@@ -213,12 +211,7 @@ def test_a_response_is_streamed_to_the_owner_of_a_token(cluster, client, apis):
     function = create(
         client, "api-stream", {"index.js": STREAM}, handler="index.handler", runtime="nodejs22.x", Timeout=20
     )["FunctionArn"]
-    client.add_permission(
-        FunctionName="api-stream",
-        StatementId="api",
-        Action="lambda:InvokeFunction",
-        Principal="apigateway.amazonaws.com",
-    )
+    permit_service(client, "api-stream", "apigateway")
     key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
     public = {**json.loads(jwt.algorithms.RSAAlgorithm.to_jwk(key.public_key())), "kid": "k1", "use": "sig"}
     with Issuer() as issuer:

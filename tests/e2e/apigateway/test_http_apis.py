@@ -12,7 +12,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from support.apigateway import Issuer, prefix
-from support.harness import create, until
+from support.harness import create, permit_service, until
 from support.urls import ask
 
 APP = """
@@ -40,9 +40,7 @@ def functions(cluster):
     client, arns = cluster.client(), []
     for name, handler in (("http-api-echo", "app.handler"), ("http-api-allow", "app.allow")):
         arns.append(create(client, name, {"app.py": APP}, handler=handler)["FunctionArn"])
-        client.add_permission(
-            FunctionName=name, StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com"
-        )
+        permit_service(client, name, "apigateway")
     return arns
 
 

@@ -7,7 +7,7 @@ import pytest
 from websockets.exceptions import ConnectionClosed, InvalidStatus
 from websockets.sync.client import connect
 
-from support.harness import Cluster, create, until
+from support.harness import Cluster, create, permit_service, until
 
 APP = """
 import boto3, json
@@ -33,9 +33,7 @@ def cluster(tmp_path_factory):
 def test_a_client_talks_to_functions_and_they_to_it(cluster):
     functions, apis = cluster.client(), cluster.client(service="apigatewayv2")
     arn = create(functions, "chat", {"app.py": APP}, MemorySize=1024, Timeout=30)["FunctionArn"]
-    functions.add_permission(
-        FunctionName="chat", StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com"
-    )
+    permit_service(functions, "chat", "apigateway")
     api = apis.create_api(Name="chat", ProtocolType="WEBSOCKET", RouteSelectionExpression="$request.body.action")
     assert api["ApiEndpoint"].startswith("ws://")
     api, address = api["ApiId"], api["ApiEndpoint"]

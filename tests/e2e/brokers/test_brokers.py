@@ -6,7 +6,8 @@ import json
 import pytest
 
 from support.broker_servers import KAFKA, PASSWORD, RABBITMQ, USER, Kafka, Rabbit
-from support.harness import Cluster, create, until
+from support.harness import Cluster, create, log_messages, until
+from support.principals import allow, create_role
 
 if not (KAFKA.exists() and RABBITMQ.exists()):
     pytest.skip("the brokers are not installed: make test SUITE=brokers", allow_module_level=True)
@@ -58,16 +59,7 @@ def client(cluster):
 @pytest.fixture(scope="module")
 def role(cluster):
     """A role that may read the secrets."""
-    iam = cluster.client(service="iam")
-    trust = {
-        "Version": "2012-10-17",
-        "Statement": [
-            {"Effect": "Allow", "Principal": {"Service": "lambda.amazonaws.com"}, "Action": "sts:AssumeRole"}
-        ],
-    }
-    made = iam.create_role(RoleName="reader-of-brokers", AssumeRolePolicyDocument=json.dumps(trust))["Role"]
-    iam.attach_role_policy(RoleName=made["RoleName"], PolicyArn="arn:aws:iam::aws:policy/AdministratorAccess")
-    return made["Arn"]
+    return create_role(cluster, "lambda", allow())
 
 
 @pytest.fixture
@@ -84,8 +76,10 @@ def secret(cluster, name, **members):
 def printed(cluster, name, word):
     """The documents that the function printed after a word, in order."""
     logs = cluster.client(service="logs", retries=5)
-    pages = logs.get_paginator("filter_log_events").paginate(logGroupName=f"/aws/lambda/{name}", filterPattern=word)
-    return [json.loads(event["message"].split(f"{word} ", 1)[1]) for page in pages for event in page["events"]]
+    return [
+        json.loads(line.split(f"{word} ", 1)[1])
+        for line in log_messages(logs, f"/aws/lambda/{name}", filterPattern=word)
+    ]
 
 
 def wait(cluster, name, *texts):

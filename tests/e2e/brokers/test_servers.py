@@ -13,7 +13,7 @@ import boto3
 
 from support.accounts import accounts, create_account
 from support.external_servers import JUICEFS, SECRET
-from support.harness import Cluster, create, free_port, until
+from support.harness import Cluster, create, free_port, permit_service, until
 from support.object_events import APP as PRINTS_OBJECTS
 from support.object_events import configure
 from support.principals import error_of, is_denied
@@ -83,9 +83,7 @@ def test_each_write_has_one_event_wherever_it_arrives(tmp_path):
                 },
             )
             arn = create(functions, "resize", {"app.py": PRINTS_OBJECTS})["FunctionArn"]
-            functions.add_permission(
-                FunctionName="resize", StatementId="s3", Action="lambda:InvokeFunction", Principal="s3.amazonaws.com"
-            )
+            permit_service(functions, "resize", "s3")
             configure(through, "photos", "LambdaFunction", arn, events, prefix="new/")
             # The server has one key, which is Hearth's. So the other client writes without a key.
             allowed = {

@@ -7,17 +7,13 @@ import urllib.parse
 import botocore.exceptions
 import pytest
 
-from support.harness import ROLE, create, until
+from support.harness import ROLE, create, permit_service, until
+from support.stacks import settled
 
 TRUST = {
     "Version": "2012-10-17",
     "Statement": [{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "lambda.amazonaws.com"}}],
 }
-
-
-@pytest.fixture(scope="module")
-def stacks(cluster):
-    return cluster.client(service="cloudformation")
 
 
 def parameter(name, value="v", **more):
@@ -30,9 +26,7 @@ def parameters(cluster, name):
 
 
 def ended(stacks, identifier):
-    status = lambda: stacks.describe_stacks(StackName=identifier)["Stacks"][0]["StackStatus"]
-    until(lambda: not status().endswith("IN_PROGRESS"), "the operation ends", 180, every=0.1)
-    return status()
+    return settled(stacks, identifier, 180, every=0.1)["StackStatus"]
 
 
 def reasons(stacks, identifier):
@@ -168,9 +162,7 @@ def test_urls_of_templates_select_a_version(cluster, stacks, name):
 
 def test_a_body_that_is_too_large_for_a_function_or_an_api_is_rejected(cluster, client, name):
     arn = create(client, name, {"app.py": "def handler(event, context): return len(event['body'])"})["FunctionArn"]
-    client.add_permission(
-        FunctionName=name, StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com"
-    )
+    permit_service(client, name, "apigateway")
     api = cluster.client(service="apigatewayv2").create_api(Name=name, ProtocolType="HTTP", Target=arn)["ApiId"]
 
     def post(size, sent):

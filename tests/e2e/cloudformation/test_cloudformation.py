@@ -56,11 +56,6 @@ Outputs:
 """
 
 
-@pytest.fixture
-def stacks(cluster):
-    return cluster.client(service="cloudformation")
-
-
 def test_an_application_is_deployed_changed_and_deleted(cluster, client, stacks):
     name = f"app-{uuid.uuid4().hex[:8]}"
     identifier = stacks.create_stack(StackName=name, TemplateBody=FUNCTION, Capabilities=["CAPABILITY_IAM"])["StackId"]

@@ -9,6 +9,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from support.harness import ROOT, Cluster, create, until, zipped
+from support.stacks import settled
 
 PLATFORM = "432784000000"
 NAME = "hearth-serverless-transform"
@@ -33,12 +34,7 @@ def signed(cluster, service, key, secret="any"):
 def deploy(formation, name, template):
     """Returns the stack's last status."""
     formation.create_stack(StackName=name, TemplateBody=json.dumps(template), Capabilities=["CAPABILITY_AUTO_EXPAND"])
-
-    def status():
-        found = formation.describe_stacks(StackName=name)["Stacks"][0]["StackStatus"]
-        return not found.endswith("_IN_PROGRESS") and found
-
-    return until(status, f"the end of {name}")
+    return settled(formation, name)["StackStatus"]
 
 
 def resources(formation, name):

@@ -5,13 +5,13 @@ import base64
 import hashlib
 import json
 import shutil
-import subprocess
 
 import pytest
 from botocore.exceptions import ClientError
 
 from support.at_rest import restored
-from support.harness import HEARTH, Cluster, create, hearth, invoke, until
+from support.harness import Cluster, create, hearth, invoke, run_hearth, until
+from support.principals import create_role
 
 APP = {"app.py": "def handler(event, context):\n    return 'ok'\n"}
 # It does not repeat itself, so compression in a database would not hide it.
@@ -31,16 +31,6 @@ def holders(marker, *places):
     return [str(file) for file, content in contents if any(form in content for form in forms(marker))]
 
 
-def role(cluster, service):
-    iam = cluster.client(service="iam")
-    trust = {
-        "Statement": [
-            {"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": f"{service}.amazonaws.com"}}
-        ]
-    }
-    return iam.create_role(RoleName=service, AssumeRolePolicyDocument=json.dumps(trust))["Role"]["Arn"]
-
-
 def user_pool(cluster):
     cognito = cluster.client(service="cognito-idp")
     pool = cognito.create_user_pool(PoolName="open")["UserPool"]["Id"]
@@ -54,7 +44,7 @@ def user_pool(cluster):
 def write_markers(cluster):
     functions, sqs, sns = (cluster.client(service=name) for name in ("lambda", "sqs", "sns"))
     function = create(functions, "f", APP, Description=MARKER, Tags={"tag": MARKER})["FunctionArn"]
-    target = {"Arn": function, "RoleArn": role(cluster, "scheduler"), "Input": json.dumps({"password": MARKER})}
+    target = {"Arn": function, "RoleArn": create_role(cluster, "scheduler"), "Input": json.dumps({"password": MARKER})}
     cluster.client(service="scheduler").create_schedule(Name="s", Target=target, **FAR_FUTURE)
     topic = sns.create_topic(Name="t")["TopicArn"]
     sns.subscribe(TopicArn=topic, Protocol="https", Endpoint=f"https://user:{MARKER}@hooks.invalid/")
@@ -67,7 +57,7 @@ def write_markers(cluster):
     cognito, _, app = user_pool(cluster)
     cognito.sign_up(ClientId=app, Username=MARKER, Password="Passw0rd!Passw0rd")
     # A large input is a blob beside the execution's documents.
-    create(functions, "durable", APP, role=role(cluster, "lambda"), DurableConfig={"ExecutionTimeout": 60})
+    create(functions, "durable", APP, role=create_role(cluster, "lambda"), DurableConfig={"ExecutionTimeout": 60})
     large = {"input": MARKER * 3_000}
     execution = invoke(functions, "durable:$LATEST", large, InvocationType="Event")[0]["DurableExecutionArn"]
     assert json.loads(functions.get_durable_execution(DurableExecutionArn=execution)["InputPayload"]) == large
@@ -94,7 +84,7 @@ def test_no_controller_and_no_backup_has_tenants_data_in_plain_text(tmp_path):
 
     # A start without the key fails, and leaves the directory ready for a start with it.
     new = tmp_path / "restored"
-    subprocess.run([HEARTH, "restore", file, "--data-dir", new], check=True, capture_output=True)
+    run_hearth("restore", file, "--data-dir", new)
     assert holders(MARKER, new) == []
     with pytest.raises(SystemExit, match="encrypted with another key"):
         restored(new, tmp_path)
@@ -116,7 +106,7 @@ def test_open_sign_up_does_not_stop_deployments_or_deletions(tmp_path):
         with pytest.raises(ClientError, match="LimitExceededException.*service cognito in account 000000000000"):
             for number in range(30):
                 sign_up(f"user-{number}")
-        role(cluster, "lambda")
+        create_role(cluster, "lambda")
         create(cluster.client(), "f", APP)
         formation = cluster.client(service="cloudformation")
         formation.create_stack(

@@ -14,17 +14,10 @@ import threading
 import pytest
 
 from support import at_rest
-from support.harness import HEARTH, ROLE, Cluster, active, create, invoke, until, zipped
+from support.harness import HEARTH, ROLE, Cluster, active, create, invoke, run_hearth, until, zipped
 from support.members import Joining, controllers, roles
 
 CODE = "def handler(e, c):\n    return {name!r}\n"
-
-
-def hearth(*words, check=True):
-    done = subprocess.run([str(HEARTH), *map(str, words)], capture_output=True, text=True, timeout=150)
-    if check:
-        assert done.returncode == 0, done.stderr
-    return done
 
 
 def refused(done, *words):
@@ -105,7 +98,7 @@ def test_a_restore_has_all_that_was_acknowledged_before_the_backup(tmp_path):
         writer.start()
         until(lambda: len(writer.acknowledged) >= 10, "the load writes")
         before = list(writer.acknowledged)
-        done = hearth("backup", file, "--data-dir", tmp_path / "c" / "data")
+        done = run_hearth("backup", file, "--data-dir", tmp_path / "c" / "data")
         until(lambda: len(writer.acknowledged) > len(before) + 2, "the load goes on during and after the backup")
         writer.stop()
         assert not writer.errors, writer.errors[:3]
@@ -123,9 +116,9 @@ def test_a_restore_has_all_that_was_acknowledged_before_the_backup(tmp_path):
     # What the workers had started ends a moment after them, and may still create files.
     until(lambda: shutil.rmtree(tmp_path / "c") is None, "the old cluster's directory is removed")
 
-    assert "every digest is right" in hearth("backup", "verify", file).stdout
+    assert "every digest is right" in run_hearth("backup", "verify", file).stdout
     data = tmp_path / "restored"
-    hearth("restore", file, "--data-dir", data)
+    run_hearth("restore", file, "--data-dir", data)
     new_id = json.loads((data / "cluster.json").read_text())["cluster_id"]
     assert new_id != old_id, "nodes of the old cluster cannot mix with the new"
     shutil.copy(tmp_path / "master.key", data)
@@ -154,8 +147,8 @@ def test_a_restore_has_all_that_was_acknowledged_before_the_backup(tmp_path):
         create(client, "after", {"app.py": CODE.format(name="after")})
         assert invoke(client, "after")[1] == "after"
         again = tmp_path / "again.tar"
-        hearth("backup", again, "--controller", joining[0].addr, "--data-dir", data)
-        assert "every digest is right" in hearth("restore", again, "--dry-run").stdout
+        run_hearth("backup", again, "--controller", joining[0].addr, "--data-dir", data)
+        assert "every digest is right" in run_hearth("restore", again, "--dry-run").stdout
     finally:
         for one in joining:
             one.stop()
@@ -167,9 +160,9 @@ def test_an_invalid_backup_is_rejected_with_one_line(tmp_path):
         file = tmp_path / "backup.tar"
         client = cluster.client()
         create(client, "f", {"app.py": CODE.format(name="f"), "filler": os.urandom(300_000)})
-        hearth("backup", file, "--data-dir", tmp_path / "c" / "data")
+        run_hearth("backup", file, "--data-dir", tmp_path / "c" / "data")
         other = tmp_path / "other.tar"
-        hearth("backup", other, "--data-dir", tmp_path / "c" / "data")
+        run_hearth("backup", other, "--data-dir", tmp_path / "c" / "data")
         names, again = (
             subprocess.run(["tar", "tf", one], capture_output=True, text=True, check=True).stdout.splitlines()
             for one in (file, other)
@@ -185,21 +178,21 @@ def test_an_invalid_backup_is_rejected_with_one_line(tmp_path):
         changed = bytearray(good)
         changed[offset] ^= 1 << (offset % 8)
         bad.write_bytes(changed)
-        done = hearth("backup", "verify", bad, check=False)
+        done = run_hearth("backup", "verify", bad, check=False)
         assert done.returncode != 0, f"the bit flipped at {offset} is noticed"
     refused(done, "bad.tar")
     data = tmp_path / "data"
-    refused(hearth("restore", bad, "--data-dir", data, check=False), "bad.tar")
+    refused(run_hearth("restore", bad, "--data-dir", data, check=False), "bad.tar")
     bad.write_bytes(good[: len(good) // 2])
-    refused(hearth("restore", bad, "--data-dir", data, check=False), "truncated")
+    refused(run_hearth("restore", bad, "--data-dir", data, check=False), "truncated")
     bad.write_bytes(good.replace(b'"format_version": 3', b'"format_version": 9', 1))
-    refused(hearth("restore", bad, "--data-dir", data, check=False), "format 9")
+    refused(run_hearth("restore", bad, "--data-dir", data, check=False), "format 9")
     assert not data.exists(), "nothing is left of what failed"
     data.mkdir()
     (data / "precious").write_text("x")
-    refused(hearth("restore", file, "--data-dir", data, check=False), "not empty")
+    refused(run_hearth("restore", file, "--data-dir", data, check=False), "not empty")
     refused(
-        hearth("backup", tmp_path / "none.tar", "--data-dir", tmp_path / "c" / "data", check=False),
+        run_hearth("backup", tmp_path / "none.tar", "--data-dir", tmp_path / "c" / "data", check=False),
         "no controller responds",
     )
     assert not (tmp_path / "none.tar").exists()
@@ -241,13 +234,13 @@ def test_a_disaster_is_recovered_from_with_the_same_cluster_id(tmp_path):
     try:
         client = cluster.client()
         create(client, "f", {"app.py": CODE.format(name="f")})
-        hearth("backup", tmp_path / "b", "--data-dir", tmp_path / "c" / "data")
+        run_hearth("backup", tmp_path / "b", "--data-dir", tmp_path / "c" / "data")
         create(client, "g", {"app.py": CODE.format(name="g")})
         cluster_id = json.loads((tmp_path / "c" / "data" / "cluster.json").read_text())["cluster_id"]
     finally:
         cluster.kill_everything()
     data = tmp_path / "restored"
-    hearth("restore", tmp_path / "b", "--data-dir", data, "--same-cluster")
+    run_hearth("restore", tmp_path / "b", "--data-dir", data, "--same-cluster")
     assert json.loads((data / "cluster.json").read_text())["cluster_id"] == cluster_id
     shutil.copy(tmp_path / "c" / "data" / "master.key", data)
 

@@ -5,11 +5,10 @@ import functools
 import os
 import pathlib
 import re
-import subprocess
 
 import pytest
 
-from support.harness import HEARTH, ROOT
+from support.harness import ROOT, run_hearth
 
 SUFFIXES = {".md", ".rs", ".ts", ".tsx", ".toml", ".yaml", ".yml", ".tpl", ".txt", ".sh", ".service", ".proto"}
 NOT_SOURCES = {"target", "node_modules", "dist", "corpus"}
@@ -34,7 +33,7 @@ class Command:
 @functools.cache
 def command(*path):
     """The command as its help describes it, or None. `hearth help` also knows the hidden commands."""
-    done = subprocess.run([HEARTH, "help", *path], capture_output=True, text=True, timeout=60)
+    done = run_hearth("help", *path, check=False)
     if done.returncode != 0:
         return None
     options = re.findall(r"^ {2,6}(?:-\w, )?(--[\w-]+)( <\S+)?(?:  |$)", done.stdout, re.MULTILINE)

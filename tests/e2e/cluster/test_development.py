@@ -10,7 +10,7 @@ import time
 import urllib.request
 
 from support.apigateway import send
-from support.harness import HEARTH, ROOT, create, free_port, hearth, invoke, until
+from support.harness import HEARTH, ROOT, create, free_port, hearth, invoke, run_hearth, until
 
 TEMPLATE = """\
 Transform: AWS::Serverless-2016-10-31
@@ -32,7 +32,7 @@ Resources:
 
 def test_check_names_each_difference_with_its_line(tmp_path):
     def check(file):
-        return subprocess.run([HEARTH, "check", "--json", file], capture_output=True, text=True, timeout=60)
+        return run_hearth("check", "--json", file, check=False)
 
     (tmp_path / "t.yaml").write_text(TEMPLATE)
     done = check(tmp_path / "t.yaml")

@@ -6,7 +6,7 @@ import shutil
 import subprocess
 
 from support.at_rest import holders, restored
-from support.harness import HEARTH, Cluster, active, create, invoke, until
+from support.harness import Cluster, active, create, invoke, run_hearth, until
 from support.stand_in import StandIn
 
 MARKER = "a-marker-that-is-nowhere-else"
@@ -34,12 +34,12 @@ def test_no_disk_and_no_backup_has_them_in_clear(tmp_path):
         for number in range(10):
             client.tag_resource(Resource=made["FunctionArn"], Tags={"n": str(number)})
         until(lambda: list(data.glob("controller-*/**/*snap*")), "a snapshot is written")
-        subprocess.run([HEARTH, "backup", file, "--data-dir", data], check=True, capture_output=True)
+        run_hearth("backup", file, "--data-dir", data)
         assert holders("cluster_id", file) and holders("cluster_id", data), "this search finds plain text"
         assert holders(MARKER, data, file) == [] and holders(key["SecretAccessKey"], data, file) == []
     assert holders(MARKER, data) == [] and holders(key["SecretAccessKey"], data) == []
 
-    subprocess.run([HEARTH, "restore", file, "--data-dir", tmp_path / "with"], check=True, capture_output=True)
+    run_hearth("restore", file, "--data-dir", tmp_path / "with")
     shutil.copy(data / "master.key", tmp_path / "with")
     with restored(tmp_path / "with", tmp_path) as again:
         assert invoke(again.client(), "f")[1] == f"{MARKER}-2"

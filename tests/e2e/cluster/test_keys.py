@@ -4,37 +4,25 @@ import contextlib
 import json
 import os
 import signal
-import subprocess
 import threading
 
-import boto3
-import botocore.config
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
 from support.at_rest import holders, restored
-from support.harness import HEARTH, Cluster, Threads, create, invoke, until
+from support.harness import Cluster, Threads, create, invoke, run_hearth, until
+from support.principals import as_somebody
 from support.rolling import Balanced, create_functions, is_ready
 
 APP = {"app.py": "import os\ndef handler(event, context):\n    return os.environ['PASSWORD']\n"}
 
 
 def hearth(*words, **variables):
-    done = subprocess.run([HEARTH, *words], env=os.environ | variables, capture_output=True, text=True, timeout=120)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+    return run_hearth(*words, env=os.environ | variables).stdout
 
 
 def client(cluster, key, service="sts", gateway=0):
-    return boto3.client(
-        service,
-        endpoint_url=cluster.info["endpoints"][gateway],
-        region_name="us-east-1",
-        aws_access_key_id=key["AccessKeyId"],
-        aws_secret_access_key=key["SecretAccessKey"],
-        aws_session_token=key.get("SessionToken"),
-        config=botocore.config.Config(retries={"max_attempts": 0}),
-    )
+    return as_somebody(cluster, service, key, cluster.info["endpoints"][gateway])
 
 
 def is_accepted(cluster, key, gateway=0):

@@ -5,7 +5,6 @@ import datetime
 import os
 import shutil
 import signal
-import subprocess
 import time
 import zlib
 
@@ -13,7 +12,7 @@ import pytest
 
 from support.accounts import create_account
 from support.at_rest import holders
-from support.harness import HEARTH, Cluster, alive, create, hearth, invoke, until
+from support.harness import Cluster, alive, create, hearth, invoke, log_messages, run_hearth, until
 from support.metrics import metric as node_metric
 from support.principals import error_of
 from support.stand_in import ACCOUNT, StandIn
@@ -87,8 +86,7 @@ def run(cluster, numbers):
 
 
 def messages(cluster, group, **members):
-    pages = cluster.client(service="logs").get_paginator("filter_log_events").paginate(logGroupName=group, **members)
-    return [event["message"] for page in pages for event in page["events"]]
+    return log_messages(cluster.client(service="logs"), group, **members)
 
 
 def metric(cluster, namespace, name, **dimensions):
@@ -212,7 +210,7 @@ def test_a_worker_uploads_again_what_restored_controllers_lack(start, tmp_path):
     hearth(cluster, "backup", tmp_path / "backup")
     run(cluster, range(5, 20))
     cluster.stop()
-    subprocess.run([HEARTH, "restore", tmp_path / "backup", "--same-cluster", "--data-dir", tmp_path / "r"], check=True)
+    run_hearth("restore", tmp_path / "backup", "--same-cluster", "--data-dir", tmp_path / "r")
     shutil.rmtree(cluster.data_dir / "data/controller-1")
     (tmp_path / "r/controller-1").rename(cluster.data_dir / "data/controller-1")
     [disk] = disks(cluster.start())

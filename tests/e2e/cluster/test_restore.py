@@ -7,15 +7,15 @@ import json
 import os
 import pathlib
 import shutil
-import subprocess
 import time
 
 import aws_durable_execution_sdk_python
 import pytest
 
-from support.harness import HEARTH, Cluster, create, hearth, invoke, until
+from support.harness import Cluster, create, hearth, invoke, run_hearth, until
 from support.members import Joining, controllers, roles
 from support.metrics import metric
+from support.resources import create_table
 from support.stack_cases import ACCOUNT, CASES, allow, trust
 from support.stacks import BASE, FIRST, Services, Stack, create_shared, observe, template
 from support.storage_role import RoleCluster
@@ -56,10 +56,6 @@ def handler(event, context):
 SLEEP_SECONDS = 30
 LOSS_WINDOW_SECONDS = 10
 STACKS = 8
-
-
-def run(*words, env=None):
-    return subprocess.run([HEARTH, *map(str, words)], capture_output=True, text=True, timeout=150, env=env)
 
 
 def arn(service, resource):
@@ -153,13 +149,7 @@ def start_streams(api):
     api("s3").create_bucket(Bucket="data")
     api("s3").put_object(Bucket="data", Key="object", Body=b"content" * 500_000)
     create(api("lambda"), "reporter", {"app.py": REPORTER}, role=ROLE, Timeout=120)
-    table = api("dynamodb").create_table(
-        TableName="table",
-        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
-        BillingMode="PAY_PER_REQUEST",
-        StreamSpecification={"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"},
-    )
+    table = create_table(api("dynamodb"), "table", stream="KEYS_ONLY")
     api("kinesis").create_stream(StreamName="stream", ShardCount=1)
     for source in (table["TableDescription"]["LatestStreamArn"], arn("kinesis", "stream/stream")):
         api("lambda").create_event_source_mapping(
@@ -314,8 +304,7 @@ def destroy(cluster):
 
 def restore(backup, cluster, keys, env=None):
     """Restores a backup into the directory of a cluster that has not started yet, and returns the report."""
-    done = run("restore", backup, "--data-dir", cluster.data, env=env)
-    assert done.returncode == 0, done.stderr
+    done = run_hearth("restore", backup, "--data-dir", cluster.data, env=env)
     (cluster.data_dir / "data/master.key").write_text(keys)
     return done.stdout.split("Not restored:")
 
@@ -346,8 +335,7 @@ def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup):
     start_messages(api)
     execution = start_execution(api, "sleeper", {"seconds": SLEEP_SECONDS}, "WaitStarted")
     # The execution may wake up here while the file is written. `check_timers` shows that it sleeps in the backup.
-    done = run("backup", file, "--data-dir", old.data)
-    assert done.returncode == 0, done.stderr
+    run_hearth("backup", file, "--data-dir", old.data)
     keys, destroyed = destroy(old), time.time()
 
     new = cleanup(Cluster(tmp_path / "new"))
@@ -388,7 +376,7 @@ def test_the_storage_role_is_in_the_backup_and_mappings_survive_its_restore(tmp_
     assert partial.returncode == 1 and "lacks the buckets, tables and streams" in partial.stderr
     assert (tmp_path / "partial.tar").exists()
     shutil.rmtree(cluster.storage.data_dir)
-    assert run("storage", "restore", file, "--data-dir", cluster.storage.data_dir).returncode == 0
+    run_hearth("storage", "restore", file, "--data-dir", cluster.storage.data_dir)
     cluster.storage.start()
     check_storage(api)
     assert "Item" not in api("dynamodb").get_item(TableName="table", Key={"id": {"S": "lost"}})
@@ -423,12 +411,12 @@ def test_scheduled_backups_are_verified_retained_and_restored_from_a_bucket(tmp_
 
     env, new = vault.env(), cleanup(Cluster(tmp_path / "new"))
     newest = verified[-1].removesuffix(".verified")
-    assert newest in run("backup", "verify", "s3://backups/prod/", env=env).stdout
+    assert newest in run_hearth("backup", "verify", "s3://backups/prod/", env=env, check=False).stdout
     damaged = bytearray(s3.get_object(Bucket="backups", Key=newest)["Body"].read())
     damaged[-3000] ^= 1
     s3.put_object(Bucket="backups", Key="damaged.tar", Body=bytes(damaged))
     for key, reason in (("damaged.tar", "damaged"), ("none.tar", "not found"), ("none/", "no verified backup")):
-        done = run("restore", f"s3://backups/{key}", "--data-dir", tmp_path / "never", env=env)
+        done = run_hearth("restore", f"s3://backups/{key}", "--data-dir", tmp_path / "never", env=env, check=False)
         assert done.returncode == 1 and reason in done.stderr and len(done.stderr.splitlines()) == 1, done.stderr
         assert not os.path.exists(tmp_path / "never")
     restore("s3://backups/prod/", new, keys, env)

@@ -16,15 +16,11 @@ import urllib.request
 import boto3
 import pytest
 
-from support.harness import HEARTH, RUNTIMES, Cluster, create, free_port, invoke, until
+from support.harness import HEARTH, RUNTIMES, Cluster, create, free_port, invoke, run_hearth, until
 
 # Nodes check such a certificate and the CAs every two seconds, not every ten.
 FREQUENT_CHECKS = ["--certificate-life", "50m"]
 APP = {"app.py": "def handler(e, c):\n    return e\n"}
-
-
-def hearth(*words, timeout=60):
-    return subprocess.run([str(HEARTH), *map(str, words)], capture_output=True, text=True, timeout=timeout)
 
 
 def metrics(node):
@@ -75,11 +71,11 @@ def worker_toml(directory, cluster, id, tls, name=None, allow="false"):
 
 
 def token(cluster, *words):
-    return hearth("token", "create", "--data-dir", cluster.data, *words)
+    return run_hearth("token", "create", "--data-dir", cluster.data, *words, check=False)
 
 
 def status(cluster):
-    return hearth("status", "--data-dir", cluster.data).stdout
+    return run_hearth("status", "--data-dir", cluster.data, check=False).stdout
 
 
 def alive_workers(cluster):
@@ -297,7 +293,7 @@ def test_a_forgotten_worker_gets_no_new_certificate(tmp_path):
     # It would end as soon as it heard of it, so what it has is used by hand.
     os.kill(worker["pid"], signal.SIGSTOP)
     try:
-        assert hearth("forget", worker["id"], "--force", "--data-dir", data).returncode == 0
+        run_hearth("forget", worker["id"], "--force", "--data-dir", data)
         own = data / f"worker-{worker['id']}" / "tls" / "node.pem"
         (tmp_path / "empty").write_bytes(bytes(5))
         asked = subprocess.run(
@@ -333,8 +329,10 @@ def test_a_forgotten_worker_gets_no_new_certificate(tmp_path):
 def test_foreign_and_expired_nodes_are_rejected_with_the_reason(tls_cluster, tmp_path, nodes):
     own, other = tls_cluster.data / "ca", tmp_path / "other"
     name = cluster_id(tls_cluster)
-    assert hearth("ca", "init", "--dir", other, "--cluster-id", name).returncode == 0
-    issue = lambda ca, out, *words: hearth("ca", "issue", "--ca", ca, "--role", "worker", "--out", out, *words)
+    run_hearth("ca", "init", "--dir", other, "--cluster-id", name)
+    issue = lambda ca, out, *words: run_hearth(
+        "ca", "issue", "--ca", ca, "--role", "worker", "--out", out, *words, check=False
+    )
     assert issue(other, tmp_path / "a", "--cluster-id", name, "--id", 170).returncode == 0
     assert issue(own, tmp_path / "b", "--cluster-id", "elsewhere", "--id", 171).returncode == 0
     assert issue(own, tmp_path / "c", "--cluster-id", name, "--id", 172, "--life", "1ms").returncode == 0
@@ -375,7 +373,7 @@ def test_a_node_without_a_certificate_does_not_start_beyond_loopback(tls_cluster
 
 def test_a_gateway_that_listens_everywhere_is_listed_where_it_is_reached(tls_cluster, tmp_path, nodes):
     name, port = cluster_id(tls_cluster), free_port()
-    issued = hearth(
+    issued = run_hearth(
         "ca",
         "issue",
         "--ca",
@@ -388,6 +386,7 @@ def test_a_gateway_that_listens_everywhere_is_listed_where_it_is_reached(tls_clu
         name,
         "--out",
         tmp_path / "tls",
+        check=False,
     )
     assert issued.returncode == 0, issued.stderr
     controllers = json.dumps([node["addr"] for node in tls_cluster.nodes("controller")])
@@ -402,7 +401,9 @@ def test_a_gateway_that_listens_everywhere_is_listed_where_it_is_reached(tls_clu
     nodes.append(gateway)
     listed = lambda: [
         node["addr"]
-        for node in json.loads(hearth("nodes", "--json", "--data-dir", tls_cluster.data).stdout)["nodes"]
+        for node in json.loads(run_hearth("nodes", "--json", "--data-dir", tls_cluster.data, check=False).stdout)[
+            "nodes"
+        ]
         if node["id"] == 290
     ]
     assert until(listed, f"the gateway is listed: {gateway.output()}") == [f"127.0.0.1:{port}"]
@@ -477,8 +478,7 @@ def test_the_ca_is_replaced_under_load_without_a_failed_request(tmp_path):
         ca = cluster.data / "ca"
 
         def rotate(step):
-            done = hearth("ca", "rotate", "--dir", ca, "--cluster-id", cluster_id(cluster), step)
-            assert done.returncode == 0, done.stderr
+            run_hearth("ca", "rotate", "--dir", ca, "--cluster-id", cluster_id(cluster), step)
 
         everywhere = lambda holds: all(holds(metrics(node)) for node in nodes)
         rotate("begin")
@@ -510,7 +510,7 @@ def test_a_ca_that_is_replaced_without_waiting_locks_nobody_out(tmp_path):
         old = metrics(nodes[0])["issuer"]
 
         def rotate(step):
-            done = hearth("ca", "rotate", "--dir", ca, "--cluster-id", cluster_id(cluster), step)
+            done = run_hearth("ca", "rotate", "--dir", ca, "--cluster-id", cluster_id(cluster), step, check=False)
             assert done.returncode == 0 and "now:" in done.stdout, done
 
         rotate("begin")
@@ -545,11 +545,10 @@ def test_a_ca_that_is_replaced_without_waiting_locks_nobody_out(tmp_path):
 
 def test_a_controller_with_an_expired_certificate_names_the_remedy(tmp_path, nodes):
     ca, home, port = tmp_path / "ca", tmp_path / "c", free_port()
-    assert hearth("ca", "init", "--dir", ca, "--cluster-id", "late").returncode == 0
+    run_hearth("ca", "init", "--dir", ca, "--cluster-id", "late")
 
     def issue(role, out, *words):
-        done = hearth("ca", "issue", "--ca", ca, "--cluster-id", "late", "--role", role, "--out", out, *words)
-        assert done.returncode == 0, done.stderr
+        run_hearth("ca", "issue", "--ca", ca, "--cluster-id", "late", "--role", role, "--out", out, *words)
 
     issue("controller", home / "data" / "tls", "--id", 1, "--life", "1ms")
     # Certificates count whole seconds.
@@ -569,7 +568,9 @@ def test_a_controller_with_an_expired_certificate_names_the_remedy(tmp_path, nod
     until(lambda: "hearth ca issue --role controller --id 1" in nodes[0].output(), "it says what to do")
     issue("controller", home / "data" / "tls", "--id", 1)
     issue("operator", tmp_path / "operator")
-    ask = lambda: hearth("nodes", "--controller", f"127.0.0.1:{port}", "--tls-dir", tmp_path / "operator")
+    ask = lambda: run_hearth(
+        "nodes", "--controller", f"127.0.0.1:{port}", "--tls-dir", tmp_path / "operator", check=False
+    )
     until(lambda: ask().returncode == 0, "it answers")
 
 

@@ -11,11 +11,7 @@ import tempfile
 
 import pytest
 
-from support.harness import HEARTH, RUNTIMES, Cluster, create, invoke, until
-
-
-def hearth(*words, timeout=150, **kwargs):
-    return subprocess.run([str(HEARTH), *map(str, words)], capture_output=True, text=True, timeout=timeout, **kwargs)
+from support.harness import HEARTH, RUNTIMES, Cluster, create, invoke, run_hearth, until
 
 
 def refused(done, *texts):
@@ -28,10 +24,10 @@ def refused(done, *texts):
 
 
 def test_help_teaches():
-    text = hearth("--help").stdout
+    text = run_hearth("--help", check=False).stdout
     for word in ("up", "controller", "worker", "gateway", "runtime", "status"):
         assert word in text
-    assert "127.0.0.1:9100" in hearth("up", "--help").stdout
+    assert "127.0.0.1:9100" in run_hearth("up", "--help", check=False).stdout
 
 
 class Terminal(Cluster):
@@ -90,21 +86,21 @@ def test_try_shows_whether_a_cluster_works(cluster):
     info = cluster.info
     env = {"HEARTH_ACCESS_KEY_ID": info["access_key_id"], "HEARTH_SECRET_ACCESS_KEY": info["secret_access_key"]}
     gateway = info["endpoint"].removeprefix("http://")
-    done = hearth("try", "--gateway", gateway, env=env)
+    done = run_hearth("try", "--gateway", gateway, env=env, check=False)
     assert done.returncode == 0 and "1 invocations, 0 failed" in done.stdout, done.stderr
     secure = ("try", "--gateway", f"https://{gateway}")
-    refused(hearth(*secure, env=env), "no verified TLS connection")
-    done = hearth(*secure, "--no-verify-ssl", env=env)
-    assert done.returncode == 0, done.stderr
-    done = hearth("try", env=cluster.env())
+    refused(run_hearth(*secure, env=env, check=False), "no verified TLS connection")
+    done = run_hearth(*secure, "--no-verify-ssl", env=env)
+    done = run_hearth("try", env=cluster.env(), check=False)
     assert done.returncode == 0, f"with the variables of AWS clients: {done.stderr}"
-    done = hearth("try", "--gateway", gateway, "--for", "1s", env=env)
+    done = run_hearth("try", "--gateway", gateway, "--for", "1s", env=env, check=False)
     assert done.returncode == 0 and " invocations, 0 failed" in done.stdout, done.stderr
     assert not [
         f for f in cluster.client().list_functions()["Functions"] if f["FunctionName"].startswith("hearth-try-")
     ]
     refused(
-        hearth("try", "--gateway", gateway, env={**env, "HEARTH_SECRET_ACCESS_KEY": "wrong"}), "create the function"
+        run_hearth("try", "--gateway", gateway, env={**env, "HEARTH_SECRET_ACCESS_KEY": "wrong"}, check=False),
+        "create the function",
     )
 
 
@@ -113,36 +109,43 @@ def test_a_port_in_use_is_named(tmp_path):
         taken.bind(("127.0.0.1", 0))
         taken.listen()
         port = taken.getsockname()[1]
-        refused(hearth("up", "--data-dir", tmp_path, "--listen", f"127.0.0.1:{port}"), f"127.0.0.1:{port}", "in use")
+        refused(
+            run_hearth("up", "--data-dir", tmp_path, "--listen", f"127.0.0.1:{port}", check=False),
+            f"127.0.0.1:{port}",
+            "in use",
+        )
 
 
 def test_an_address_of_another_machine_is_named(tmp_path):
     refused(
-        hearth("up", "--data-dir", tmp_path, "--listen", "192.0.2.1:9100"),
+        run_hearth("up", "--data-dir", tmp_path, "--listen", "192.0.2.1:9100", check=False),
         "192.0.2.1:9100 is not an address of this machine",
         "--listen",
     )
 
 
 def test_two_controllers_are_rejected(tmp_path):
-    refused(hearth("up", "--data-dir", tmp_path, "--listen", "127.0.0.1:0", "--controllers", "2"), "1, 3 or 5")
+    refused(
+        run_hearth("up", "--data-dir", tmp_path, "--listen", "127.0.0.1:0", "--controllers", "2", check=False),
+        "1, 3 or 5",
+    )
 
 
 def test_auth_any_is_for_loopback_only(tmp_path):
-    refused(hearth("up", "--data-dir", tmp_path, "--listen", "0.0.0.0:0", "--auth", "any"), "loopback")
+    refused(run_hearth("up", "--data-dir", tmp_path, "--listen", "0.0.0.0:0", "--auth", "any", check=False), "loopback")
 
 
 def test_an_unknown_key_in_a_config_file_is_rejected(tmp_path):
     for role in ("controller", "worker", "gateway"):
-        sample = hearth(role, "--sample")
+        sample = run_hearth(role, "--sample", check=False)
         assert sample.returncode == 0 and "#" in sample.stdout
         file = tmp_path / f"{role}.toml"
         file.write_text("colour = 'blue'\n")
-        refused(hearth(role, "--config", file), "colour")
+        refused(run_hearth(role, "--config", file, check=False), "colour")
 
 
 def test_a_missing_config_file_is_named(tmp_path):
-    refused(hearth("worker", "--config", tmp_path / "none.toml"), "none.toml")
+    refused(run_hearth("worker", "--config", tmp_path / "none.toml", check=False), "none.toml")
 
 
 def test_without_root_it_says_what_is_needed():
@@ -183,7 +186,7 @@ def test_the_data_dir_of_another_cluster_is_rejected(tmp_path):
     controller = next(p for p in data.iterdir() if p.is_dir() and p.name.startswith("controller"))
     shutil.rmtree(controller)
     shutil.copytree(tmp_path / "b" / "data" / controller.name, controller)
-    done = hearth("up", "--data-dir", data, "--listen", "127.0.0.1:0", "--runtimes-dir", RUNTIMES)
+    done = run_hearth("up", "--data-dir", data, "--listen", "127.0.0.1:0", "--runtimes-dir", RUNTIMES, check=False)
     refused(done, "belongs to cluster")
 
 
@@ -206,14 +209,23 @@ def test_a_data_dir_of_another_format_is_rejected_and_stays_untouched(tmp_path, 
     before, config = contents(), tmp_path / "node.toml"
     config.write_text(f'data_dir = "{data}"\n')
     words = ("--data-dir", data, "--listen", "127.0.0.1:0") if role == "up" else ("--config", config)
-    refused(hearth(role, *words), f"has {found}", "Nothing was changed")
+    refused(run_hearth(role, *words, check=False), f"has {found}", "Nothing was changed")
     assert contents() == before
 
 
 def test_a_data_dir_is_used_by_one_cluster_at_a_time(tmp_path):
     with Cluster(tmp_path):
         refused(
-            hearth("up", "--data-dir", tmp_path / "data", "--listen", "127.0.0.1:0", "--runtimes-dir", RUNTIMES),
+            run_hearth(
+                "up",
+                "--data-dir",
+                tmp_path / "data",
+                "--listen",
+                "127.0.0.1:0",
+                "--runtimes-dir",
+                RUNTIMES,
+                check=False,
+            ),
             "in use",
         )
 
@@ -248,14 +260,14 @@ def test_a_single_process_comes_back_with_its_functions(tmp_path):
         cluster.kill_everything()
         cluster.start()
         assert invoke(cluster.client(), "f", 3)[1] == 3
-        status = hearth("status", "--data-dir", tmp_path / "data")
+        status = run_hearth("status", "--data-dir", tmp_path / "data", check=False)
         assert status.returncode == 0 and "worker" in status.stdout, status
 
 
 def test_the_error_for_an_unknown_runtime_names_known_ones(tmp_path):
-    done = hearth("runtime", "install", "cobol85", "--runtimes-dir", tmp_path)
+    done = run_hearth("runtime", "install", "cobol85", "--runtimes-dir", tmp_path, check=False)
     refused(done, "cobol85", "python3.11")
-    assert "python3.11" in hearth("runtime", "list", "--runtimes-dir", RUNTIMES).stdout
+    assert "python3.11" in run_hearth("runtime", "list", "--runtimes-dir", RUNTIMES, check=False).stdout
 
 
 def test_a_cluster_without_the_runtime_says_what_to_do(tmp_path):

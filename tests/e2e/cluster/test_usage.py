@@ -10,7 +10,7 @@ import threading
 import botocore.exceptions
 import pytest
 
-from support.harness import HEARTH, Cluster, Threads, create, invoke, until
+from support.harness import HEARTH, Cluster, Threads, create, invoke, log_messages, run_hearth, until
 
 APP = "import time\ndef handler(event, context):\n    time.sleep(event['ms'] / 1000)\n"
 
@@ -23,12 +23,7 @@ def cluster(tmp_path_factory):
 
 def reported(cluster, name):
     """The number of REPORT lines, and their billed time multiplied by the memory, in MB-milliseconds."""
-    pages = (
-        cluster.client(service="logs")
-        .get_paginator("filter_log_events")
-        .paginate(logGroupName=f"/aws/lambda/{name}", filterPattern='"REPORT RequestId"')
-    )
-    lines = [event["message"] for page in pages for event in page["events"]]
+    lines = log_messages(cluster.client(service="logs"), f"/aws/lambda/{name}", filterPattern='"REPORT RequestId"')
     found = [re.search(r"Billed Duration: (\d+) ms\tMemory Size: (\d+) MB", line) for line in lines]
     return len(lines), sum(int(one[1]) * int(one[2]) for one in found)
 
@@ -66,9 +61,7 @@ def test_the_bill_is_the_sum_of_the_report_lines(cluster, name):
     until(lambda: invoke(client, name, {"ms": 3}), "an invocation after the kills")
     settled(4)
 
-    shown = subprocess.run(
-        [HEARTH, "usage", "--function", name, "--csv"], env=cluster.env(), capture_output=True, text=True, timeout=30
-    )
+    shown = run_hearth("usage", "--function", name, "--csv", check=False, env=cluster.env())
     assert shown.returncode == 0, shown.stderr
     rows = {row["SkuId"]: row for row in csv.DictReader(io.StringIO(shown.stdout))}
     assert round(float(rows["AWS Lambda/Lambda-GB-Second"]["ConsumedQuantity"]) * 1_024_000) == billed(cluster, name)[1]

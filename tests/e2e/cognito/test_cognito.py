@@ -12,7 +12,7 @@ import jwt
 import pytest
 
 from support.apigateway import prefix
-from support.harness import create, until
+from support.harness import create, permit_service, until
 from support.urls import ask
 
 PASSWORD = "Passw0rd!"
@@ -115,12 +115,7 @@ def test_a_user_registers_signs_in_and_calls_an_api(cluster, cognito, pool):
     )
 
     function = create(cluster.client(), "cognito-claims", {"app.py": APP})["FunctionArn"]
-    cluster.client().add_permission(
-        FunctionName="cognito-claims",
-        StatementId="api",
-        Action="lambda:InvokeFunction",
-        Principal="apigateway.amazonaws.com",
-    )
+    permit_service(cluster.client(), "cognito-claims", "apigateway")
     apis = cluster.client(service="apigatewayv2")
     api = apis.create_api(Name="users", ProtocolType="HTTP")["ApiId"]
     target = apis.create_integration(

@@ -13,11 +13,6 @@ def cluster():
         yield cluster
 
 
-@pytest.fixture(scope="module")
-def client(cluster):
-    return cluster.client()
-
-
 # Playwright runs an event loop in this thread, which must be gone before other test files start theirs.
 @pytest.fixture(scope="module")
 def browser():

@@ -7,7 +7,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from support.at_rest import holders
-from support.harness import Cluster, create, hearth, invoke, until
+from support.harness import Cluster, create, hearth, invoke, log_messages, permit_service, until
 from support.iam import TRUST, document
 from support.metrics import metric
 
@@ -126,10 +126,7 @@ LOOPS = {"sqs": loop_of_queue, "sns": loop_of_topic, "events": loop_of_bus, "s3"
 
 
 def runs(aws, name):
-    pages = (
-        aws("logs").get_paginator("filter_log_events").paginate(logGroupName=f"/aws/lambda/{name}", filterPattern="RUN")
-    )
-    return sum(len(page["events"]) for page in pages)
+    return len(log_messages(aws("logs"), f"/aws/lambda/{name}", filterPattern="RUN"))
 
 
 def test_loops_through_each_service_are_stopped_after_sixteen_runs(cluster, aws, role):
@@ -188,9 +185,7 @@ def test_a_rejected_delivery_is_seen_and_attempted_again(cluster, aws, role):
         "the event has failed",
     )
     assert "AccessDenied" in hearth(cluster, "events", "show", put["EventId"]).stdout
-    client.add_permission(
-        FunctionName="refuses", StatementId="sns", Action="lambda:InvokeFunction", Principal="sns.amazonaws.com"
-    )
+    permit_service(client, "refuses", "sns")
 
     def is_run():
         # Other gateways and controllers know of the permission a moment later.

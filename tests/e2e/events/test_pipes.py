@@ -5,6 +5,8 @@ import json
 import pytest
 
 from support.harness import Cluster, create, until
+from support.principals import allow, create_role
+from support.resources import create_queue, create_table, receive
 
 APP = """
 import json
@@ -14,10 +16,6 @@ def handler(event, context):
         raise ValueError("as it should")
     return [{"order": json.loads(one["body"])["id"], "price": 7} for one in event if "body" in one]
 """
-TRUST = {
-    "Version": "2012-10-17",
-    "Statement": [{"Effect": "Allow", "Principal": {"Service": "pipes.amazonaws.com"}, "Action": "sts:AssumeRole"}],
-}
 
 
 @pytest.fixture(scope="module")
@@ -31,26 +29,9 @@ def function(cluster):
     return create(cluster.client(), "prices", {"app.py": APP})["FunctionArn"]
 
 
-def role(cluster, name, *actions):
-    """A role that may do these things and nothing else."""
-    iam = cluster.client(service="iam")
-    arn = iam.create_role(RoleName=name, AssumeRolePolicyDocument=json.dumps(TRUST))["Role"]["Arn"]
-    policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": list(actions), "Resource": "*"}]}
-    iam.put_role_policy(RoleName=name, PolicyName="p", PolicyDocument=json.dumps(policy))
-    return arn
-
-
 def queue(cluster, name):
     sqs = cluster.client(service="sqs")
-    url = sqs.create_queue(QueueName=name, Attributes={"VisibilityTimeout": "5"})["QueueUrl"]
-    return sqs, url, sqs.get_queue_attributes(QueueUrl=url, AttributeNames=["QueueArn"])["Attributes"]["QueueArn"]
-
-
-def received(sqs, url):
-    got = sqs.receive_message(QueueUrl=url, WaitTimeSeconds=2, MaxNumberOfMessages=10).get("Messages", [])
-    for message in got:
-        sqs.delete_message(QueueUrl=url, ReceiptHandle=message["ReceiptHandle"])
-    return [message["Body"] for message in got]
+    return sqs, *create_queue(sqs, name, VisibilityTimeout="5")
 
 
 def test_messages_are_filtered_enriched_and_sent_on(cluster, function):
@@ -62,7 +43,7 @@ def test_messages_are_filtered_enriched_and_sent_on(cluster, function):
         Source=source_arn,
         Enrichment=function,
         Target=target_arn,
-        RoleArn=role(cluster, "orders-pipe", "sqs:*", "lambda:InvokeFunction"),
+        RoleArn=create_role(cluster, "pipes", allow(["sqs:*", "lambda:InvokeFunction"])),
         SourceParameters={"FilterCriteria": {"Filters": [{"Pattern": '{"body": {"paid": [true]}}'}]}},
         TargetParameters={"InputTemplate": '{"order": <$.order>, "text": "costs <$.price>"}'},
     )
@@ -70,7 +51,7 @@ def test_messages_are_filtered_enriched_and_sent_on(cluster, function):
     for number, paid in ((1, True), (2, False), (3, True)):
         sqs.send_message(QueueUrl=source, MessageBody=json.dumps({"id": number, "paid": paid}))
     got = []
-    until(lambda: got.extend(received(sqs, target)) or len(got) >= 2, "the target has both orders")
+    until(lambda: got.extend(receive(sqs, target)) or len(got) >= 2, "the target has both orders")
     assert sorted(json.loads(body)["order"] for body in got) == [1, 3]
     assert json.loads(got[0])["text"] == "costs 7"
     left = ["ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible"]
@@ -86,19 +67,13 @@ def test_messages_are_filtered_enriched_and_sent_on(cluster, function):
 
 def test_failed_records_of_a_pipe_reach_the_dead_letter_queue(cluster, function):
     tables, pipes = cluster.client(service="dynamodb", retries=5), cluster.client(service="pipes")
-    table = tables.create_table(
-        TableName="items",
-        BillingMode="PAY_PER_REQUEST",
-        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
-        StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"},
-    )["TableDescription"]
+    table = create_table(tables, "items", stream="NEW_IMAGE")["TableDescription"]
     sqs, letters, letters_arn = queue(cluster, "letters")
     arn = pipes.create_pipe(
         Name="items",
         Source=table["LatestStreamArn"],
         Target=function,
-        RoleArn=role(cluster, "items-pipe", "dynamodb:*", "lambda:InvokeFunction", "sqs:SendMessage"),
+        RoleArn=create_role(cluster, "pipes", allow(["dynamodb:*", "lambda:InvokeFunction", "sqs:SendMessage"])),
         SourceParameters={
             "DynamoDBStreamParameters": {
                 "StartingPosition": "TRIM_HORIZON",
@@ -111,7 +86,7 @@ def test_failed_records_of_a_pipe_reach_the_dead_letter_queue(cluster, function)
     for key in ("one", "poison", "two"):
         tables.put_item(TableName="items", Item={"id": {"S": key}})
     got = []
-    until(lambda: got.extend(received(sqs, letters)) or got, "the dead-letter queue has the failure")
+    until(lambda: got.extend(receive(sqs, letters)) or got, "the dead-letter queue has the failure")
     letter = json.loads(got[0])
     assert letter["context"] == {"partnerResourceArn": arn, "condition": "RetryAttemptsExhausted"}
     assert letter["DDBStreamBatchInfo"]["batchSize"] == 1
@@ -126,13 +101,7 @@ def test_failed_records_of_a_pipe_reach_the_dead_letter_queue(cluster, function)
 
 def test_a_batch_with_many_values_reaches_the_target(cluster):
     tables = cluster.client(service="dynamodb", retries=5)
-    table = tables.create_table(
-        TableName="dense",
-        BillingMode="PAY_PER_REQUEST",
-        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
-        StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"},
-    )["TableDescription"]
+    table = create_table(tables, "dense", stream="NEW_IMAGE")["TableDescription"]
     numbers = {"L": [{"N": str(number)} for number in range(250)]}
     for key in range(100):
         tables.put_item(TableName="dense", Item={"id": {"S": str(key)}, "numbers": numbers})
@@ -141,13 +110,13 @@ def test_a_batch_with_many_values_reaches_the_target(cluster):
         Name="dense",
         Source=table["LatestStreamArn"],
         Target=target_arn,
-        RoleArn=role(cluster, "dense-pipe", "dynamodb:*", "sqs:SendMessage"),
+        RoleArn=create_role(cluster, "pipes", allow(["dynamodb:*", "sqs:SendMessage"])),
         SourceParameters={"DynamoDBStreamParameters": {"StartingPosition": "TRIM_HORIZON", "BatchSize": 100}},
     )
     got = {}
 
     def has_all():
-        for body in received(sqs, target):
+        for body in receive(sqs, target):
             image = json.loads(body)["dynamodb"]["NewImage"]
             got[image["id"]["S"]] = image["numbers"]
         return len(got) == 100

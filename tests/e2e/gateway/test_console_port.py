@@ -16,7 +16,7 @@ import urllib3
 
 from support.accounts import create_account
 from support.at_rest import holders, wait_until_uploaded
-from support.harness import HEARTH, Cluster, create, hearth, invoke, until
+from support.harness import HEARTH, Cluster, create, hearth, invoke, run_hearth, until
 from support.principals import ACCOUNT, Principal, allow, create_role, create_user, deny, error_of, is_denied, policy
 
 OPTIONS = """
@@ -56,7 +56,7 @@ def variables(credentials):
 
 def run_as(user, *command):
     env = user.cluster.env() | variables(user.credentials)
-    return subprocess.run([HEARTH, *command], env=env, capture_output=True, text=True, timeout=60)
+    return run_hearth(*command, check=False, env=env)
 
 
 def redeem(cluster, link, gateway=0):

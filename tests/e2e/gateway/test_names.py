@@ -18,7 +18,19 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from support.harness import HEARTH, ROLE, Cluster, create, free_port, hearth, invoke, under_exec, until
+from support.harness import (
+    HEARTH,
+    ROLE,
+    Cluster,
+    create,
+    free_port,
+    hearth,
+    invoke_ok,
+    permit_service,
+    run_hearth,
+    under_exec,
+    until,
+)
 
 PYTHON = """
 import boto3, json, os, socket, ssl, urllib.error, urllib.request
@@ -65,16 +77,12 @@ def site(tmp_path_factory):
 def publish_api(cluster):
     functions = cluster.client()
     arn = create(functions, "f", {"app.py": PYTHON}, role=ROLE, Timeout=60, MemorySize=1024)["FunctionArn"]
-    functions.add_permission(
-        FunctionName="f", StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com"
-    )
+    permit_service(functions, "f", "apigateway")
     return cluster.client(service="apigatewayv2").create_api(Name="a", ProtocolType="HTTP", Target=arn)
 
 
 def call(cluster, event, name="f"):
-    response, result = invoke(cluster.client(), name, event)
-    assert "FunctionError" not in response, result
-    return result
+    return invoke_ok(cluster.client(), name, event)
 
 
 def test_functions_reach_awss_names_with_certificate_checks(site):
@@ -249,7 +257,7 @@ def test_a_gateway_must_have_the_ca_of_its_data_directory(site, tmp_path):
         (tmp_path / file).write_bytes((site.data / file).read_bytes())
     flags, _ = write_certificate(tmp_path, "other.example.com", 1)
     (tmp_path / "client-ca.pem").write_bytes(pathlib.Path(flags[1]).read_bytes())
-    done = subprocess.run([HEARTH, "ca", "export", "--data-dir", tmp_path], capture_output=True, text=True, timeout=60)
+    done = run_hearth("ca", "export", "--data-dir", tmp_path, check=False)
     assert done.returncode != 0 and "certificate" in done.stderr, done
 
 
@@ -271,7 +279,7 @@ def test_a_cluster_works_without_plain_http(tmp_path, monkeypatch):
         until(lambda: api["ApiId"] in call(cluster, {"get": url})["host"], "the API reaches the other API")
         assert cluster.console_link().startswith(cluster.console_url())
         assert hearth(cluster, "ca", "export").stdout == ca.read_text()
-        subprocess.run([HEARTH, "accounts", "create", "a"], env=cluster.env(), check=True, capture_output=True)
+        run_hearth("accounts", "create", "a", env=cluster.env())
         for flags, scheme in (([], "https:"), (["--plain-http"], "http:")):
             cluster.stop()
             cluster = Cluster(tmp_path, extra=flags).start()

@@ -5,7 +5,7 @@ import subprocess
 import botocore
 import pytest
 
-from support import versions
+from support import errors
 from support.harness import ROOT, Cluster
 
 # An operation without input, and the service's name in credential scopes where that is another one.
@@ -32,7 +32,7 @@ def refusal(name):
 
 def refused(call, **members):
     """The rejection without the list of services that Hearth has."""
-    status, code, text = versions.refused(call, **members)
+    status, code, text = errors.refused(call, **members)
     return status, code, text.partition("It has: ")[0]
 
 

@@ -19,6 +19,7 @@ import pytest
 
 from support.harness import until
 from support.principals import allow, create_user, deny
+from support.resources import create_table
 
 MB = 1 << 20
 # The limit is one second in a release build. A debug build takes about ten times as long.
@@ -222,12 +223,7 @@ def storage(cluster):
     """Creates a bucket, a table and a stream. Returns the id of a multipart upload."""
     s3, db, kinesis = (cluster.client(service=one) for one in ("s3", "dynamodb", "kinesis"))
     s3.create_bucket(Bucket=STORED)
-    db.create_table(
-        TableName=STORED,
-        BillingMode="PAY_PER_REQUEST",
-        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
-    )
+    create_table(db, STORED)
     kinesis.create_stream(StreamName=STORED, ShardCount=1)
     yield s3.create_multipart_upload(Bucket=STORED, Key="k")["UploadId"]
     s3.delete_bucket(Bucket=STORED)

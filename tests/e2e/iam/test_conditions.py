@@ -6,6 +6,8 @@ import pytest
 
 from support.harness import create, until
 from support.principals import ACCOUNT, Principal, allow, create_role, create_user, deny, error_of, is_denied, policy
+from support.resources import create_table
+from support.stacks import settled
 
 HANDLER = {"app.py": "def handler(event, context):\n    return 'ran'\n"}
 
@@ -210,12 +212,7 @@ def test_a_role_that_no_longer_trusts_a_service_is_not_used(cluster, root, name)
 def deploy(client, name, resources, **members):
     """Creates a stack, and returns its final status."""
     client.create_stack(StackName=name, TemplateBody=json.dumps({"Resources": resources}), **members)
-
-    def status():
-        status = client.describe_stacks(StackName=name)["Stacks"][0]["StackStatus"]
-        return None if status.endswith("IN_PROGRESS") else status
-
-    return until(status, "the stack")
+    return settled(client, name)["StackStatus"]
 
 
 def test_the_key_of_a_table_in_a_template_controls_the_access(root, name):
@@ -288,12 +285,7 @@ def test_a_policy_for_the_streams_of_a_group_admits_their_operations(cluster, ro
 
 
 def test_a_member_that_the_server_ignores_does_not_hide_attributes(cluster, root, name):
-    root("dynamodb").create_table(
-        TableName=name,
-        BillingMode="PAY_PER_REQUEST",
-        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
-    )
+    create_table(root("dynamodb"), name)
     client = create_user(
         cluster, allow("dynamodb:GetItem", **equals("dynamodb:Select", "SPECIFIC_ATTRIBUTES"))
     ).dynamodb

@@ -7,20 +7,12 @@ import uuid
 import pytest
 from botocore.exceptions import ClientError
 
+from support.errors import code_of, refused
 from support.harness import ROOT, Cluster
 from support.iam import TRUST, document
 
 ACCOUNT = "000000000000"
 BASIC = "arn:aws:iam::aws:policy/service-role/AWSLambdaBasicExecutionRole"
-
-
-def code(error):
-    return error.value.response["Error"]["Code"]
-
-
-@pytest.fixture(scope="session")
-def iam(cluster):
-    return cluster.client(service="iam")
 
 
 @pytest.fixture
@@ -112,7 +104,7 @@ def test_tag_keys_are_the_same_in_any_case(iam, unique):
     assert iam.list_user_tags(UserName=name)["Tags"] == [{"Key": "team", "Value": "blue"}]
     with pytest.raises(ClientError, match="Duplicate tag keys") as error:
         iam.tag_user(UserName=name, Tags=[{"Key": "a", "Value": "1"}, {"Key": "A", "Value": "2"}])
-    assert code(error) == "InvalidInput"
+    assert code_of(error) == "InvalidInput"
     iam.untag_user(UserName=name, TagKeys=["TEAM"])
     assert iam.list_user_tags(UserName=name)["Tags"] == []
     iam.delete_user(UserName=name)
@@ -207,10 +199,10 @@ def test_errors_have_the_codes_and_texts_of_aws(iam, unique):
         iam.attach_role_policy(RoleName=name, PolicyArn=f"arn:aws:iam::{ACCOUNT}:policy/none-{unique}")
     with pytest.raises(ClientError) as error:
         iam.create_role(RoleName="a b", AssumeRolePolicyDocument=TRUST)
-    assert code(error) == "ValidationError" and "[\\w+=,.@-]+" in str(error.value)
+    assert code_of(error) == "ValidationError" and "[\\w+=,.@-]+" in str(error.value)
     with pytest.raises(ClientError) as error:
         iam.list_saml_providers()
-    assert code(error) == "NotImplemented"
+    assert code_of(error) == "NotImplemented"
     assert error.value.response["ResponseMetadata"]["HTTPStatusCode"] == 501
     iam.delete_role(RoleName=name)
 
@@ -222,9 +214,7 @@ def test_the_caller_is_the_root_of_its_account(cluster):
     assert identity["ResponseMetadata"]["RequestId"]
     wrong = cluster.client(service="sts")
     wrong._request_signer._credentials.secret_key = "wrong"
-    with pytest.raises(ClientError) as error:
-        wrong.get_caller_identity()
-    assert code(error) == "SignatureDoesNotMatch"
+    assert refused(wrong.get_caller_identity).code == "SignatureDoesNotMatch"
 
 
 def test_the_aws_cli_manages_roles(cluster, unique):
@@ -279,7 +269,5 @@ def test_a_user_can_be_destroyed_as_terraform_does_it(iam, unique):
     ):
         assert call(UserName=name)[member] == []
     assert iam.list_virtual_mfa_devices()["VirtualMFADevices"] == []
-    with pytest.raises(ClientError) as error:
-        iam.delete_login_profile(UserName=name)
-    assert code(error) == "NoSuchEntity"
+    assert refused(iam.delete_login_profile, UserName=name).code == "NoSuchEntity"
     iam.delete_user(UserName=name)

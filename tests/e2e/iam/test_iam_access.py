@@ -2,7 +2,6 @@
 STS."""
 
 import json
-import subprocess
 import uuid
 
 import botocore.auth
@@ -11,15 +10,11 @@ import pytest
 import urllib3
 from botocore.credentials import Credentials
 
-from support.access import ACCOUNT, allow, as_somebody, document, refused, trust
-from support.harness import HEARTH, Cluster, until, zipped
+from support.errors import refused
+from support.harness import Cluster, run_hearth, until, zipped
+from support.principals import ACCOUNT, allow, as_somebody, policy, trust
 
 HANDLER = {"f.py": "def handler(event, context):\n    return 'ran'\n"}
-
-
-@pytest.fixture(scope="module")
-def iam(cluster):
-    return cluster.client(service="iam")
 
 
 @pytest.fixture
@@ -41,20 +36,20 @@ def test_a_user_may_do_what_a_policy_allows(cluster, iam, user):
     assert as_somebody(cluster, "sts", key).get_caller_identity()["Arn"] == arn
     functions = as_somebody(cluster, "lambda", key)
     assert refused(functions.list_functions) == (
+        403,
         "AccessDeniedException",
         f"User: {arn} is not authorized to perform: lambda:ListFunctions on resource: * because no identity-based policy"
         " allows the lambda:ListFunctions action",
-        403,
     )
-    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document(allow("lambda:List*")))
+    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=policy(allow("lambda:List*")))
     functions.list_functions()
     iam.put_user_policy(
         UserName=name,
         PolicyName="q",
-        PolicyDocument=document({"Effect": "Deny", "Action": "lambda:ListFunctions", "Resource": "*"}),
+        PolicyDocument=policy({"Effect": "Deny", "Action": "lambda:ListFunctions", "Resource": "*"}),
     )
-    assert "with an explicit deny in an identity-based policy" in refused(functions.list_functions)[1]
-    code, text, status = refused(
+    assert "with an explicit deny in an identity-based policy" in refused(functions.list_functions).message
+    status, code, text = refused(
         as_somebody(cluster, "iam", key).create_role, RoleName="r", AssumeRolePolicyDocument=trust("*")
     )
     assert (code, status) == ("AccessDenied", 403)
@@ -70,22 +65,24 @@ def test_a_function_is_created_and_invoked_by_those_who_may(cluster, client, iam
     create = dict(
         FunctionName=function, Role=role, Runtime="python3.11", Handler="f.handler", Code={"ZipFile": zipped(HANDLER)}
     )
-    assert f"lambda:CreateFunction on resource: {own} because" in refused(functions.create_function, **create)[1]
-    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document(allow("lambda:CreateFunction", own)))
+    assert f"lambda:CreateFunction on resource: {own} because" in refused(functions.create_function, **create).message
+    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=policy(allow("lambda:CreateFunction", own)))
     assert (
         f"lambda:TagResource on resource: {own} because"
-        in refused(functions.create_function, **create, Tags={"a": "b"})[1]
+        in refused(functions.create_function, **create, Tags={"a": "b"}).message
     )
-    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document(allow("lambda:*", [own, f"{own}:*"])))
-    assert f"iam:PassRole on resource: {role} because" in refused(functions.create_function, **create)[1]
+    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=policy(allow("lambda:*", [own, f"{own}:*"])))
+    assert f"iam:PassRole on resource: {role} because" in refused(functions.create_function, **create).message
     passing = allow("iam:PassRole", role, Condition={"StringEquals": {"iam:PassedToService": "lambda.amazonaws.com"}})
-    iam.put_user_policy(UserName=name, PolicyName="pass", PolicyDocument=document(passing))
+    iam.put_user_policy(UserName=name, PolicyName="pass", PolicyDocument=policy(passing))
     functions.create_function(**create)
     functions.get_waiter("function_active_v2").wait(FunctionName=function, WaiterConfig={"Delay": 1})
     assert json.load(functions.invoke(FunctionName=function)["Payload"]) == "ran"
-    assert refused(functions.get_function, FunctionName=f"{function}x")[0] == "AccessDeniedException"
+    assert refused(functions.get_function, FunctionName=f"{function}x").code == "AccessDeniedException"
     iam.delete_user_policy(UserName=name, PolicyName="p")
-    assert f"lambda:InvokeFunction on resource: {own} because" in refused(functions.invoke, FunctionName=function)[1]
+    assert (
+        f"lambda:InvokeFunction on resource: {own} because" in refused(functions.invoke, FunctionName=function).message
+    )
     # What the function's own policy gives to the user needs no other.
     client.add_permission(
         FunctionName=function,
@@ -121,7 +118,7 @@ def test_permissions_are_checked_for_the_members_that_are_used(cluster, client, 
     iam.put_user_policy(
         UserName=name,
         PolicyName="p",
-        PolicyDocument=document(allow("lambda:*", [own, f"{own}:two"]), allow("iam:PassRole", role)),
+        PolicyDocument=policy(allow("lambda:*", [own, f"{own}:two"]), allow("iam:PassRole", role)),
     )
     configuration = f"/2015-03-31/functions/{function}/configuration"
     invocations = f"/2015-03-31/functions/{function}/invocations"
@@ -133,7 +130,7 @@ def test_permissions_are_checked_for_the_members_that_are_used(cluster, client, 
         status, text = asked(cluster, key, "POST", f"{invocations}?{query}")
         assert status == 403 and f"lambda:InvokeFunction on resource: {own}:1 because" in text, query
     # An operation that knows no qualifier is about the function.
-    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document(allow("lambda:*", f"{own}:two")))
+    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=policy(allow("lambda:*", f"{own}:two")))
     status, text = asked(cluster, key, "PUT", f"{configuration}?Qualifier=two", b"{}")
     assert status == 403 and f"lambda:UpdateFunctionConfiguration on resource: {own} because" in text
     client.delete_function(FunctionName=function)
@@ -141,8 +138,8 @@ def test_permissions_are_checked_for_the_members_that_are_used(cluster, client, 
 
 def test_an_impossible_name_gives_users_the_error_of_the_account(cluster, client, iam, user):
     name, key = user
-    policy = document(allow("lambda:InvokeFunction", f"arn:aws:lambda:*:{ACCOUNT}:function:app-*"))
-    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=policy)
+    document = policy(allow("lambda:InvokeFunction", f"arn:aws:lambda:*:{ACCOUNT}:function:app-*"))
+    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document)
     functions = as_somebody(cluster, "lambda", key)
     for asked, status in (
         ({"FunctionName": f"arn:aws:lambda:eu-west-1:{ACCOUNT}:function:app-x"}, 404),
@@ -150,7 +147,7 @@ def test_an_impossible_name_gives_users_the_error_of_the_account(cluster, client
         ({"FunctionName": "app-" + "x" * 64}, 404),
     ):
         error = refused(functions.invoke, **asked)
-        assert error == refused(client.invoke, **asked) and error[2] == status, error
+        assert error == refused(client.invoke, **asked) and error.status == status, error
 
 
 def test_groups_give_and_boundaries_take(cluster, iam, user, unique):
@@ -161,14 +158,13 @@ def test_groups_give_and_boundaries_take(cluster, iam, user, unique):
     iam.attach_group_policy(GroupName=group, PolicyArn="arn:aws:iam::aws:policy/AWSLambda_ReadOnlyAccess")
     iam.add_user_to_group(UserName=name, GroupName=group)
     functions.list_functions()
-    boundary = iam.create_policy(PolicyName=f"b-{unique}", PolicyDocument=document(allow("lambda:Get*")))["Policy"][
-        "Arn"
-    ]
+    boundary = iam.create_policy(PolicyName=f"b-{unique}", PolicyDocument=policy(allow("lambda:Get*")))["Policy"]["Arn"]
     iam.put_user_permissions_boundary(UserName=name, PermissionsBoundary=boundary)
     assert (
-        "because no permissions boundary allows the lambda:ListFunctions action" in refused(functions.list_functions)[1]
+        "because no permissions boundary allows the lambda:ListFunctions action"
+        in refused(functions.list_functions).message
     )
-    iam.create_policy_version(PolicyArn=boundary, PolicyDocument=document(allow("lambda:*")), SetAsDefault=True)
+    iam.create_policy_version(PolicyArn=boundary, PolicyDocument=policy(allow("lambda:*")), SetAsDefault=True)
     functions.list_functions()
 
 
@@ -178,14 +174,14 @@ def test_inactive_and_deleted_keys_are_rejected(cluster, iam, user):
     sts.get_caller_identity()
     assert [k["Status"] for k in iam.list_access_keys(UserName=name)["AccessKeyMetadata"]] == ["Active"]
     iam.update_access_key(UserName=name, AccessKeyId=key["AccessKeyId"], Status="Inactive")
-    assert refused(sts.get_caller_identity)[0] == "InvalidClientTokenId"
+    assert refused(sts.get_caller_identity).code == "InvalidClientTokenId"
     iam.update_access_key(UserName=name, AccessKeyId=key["AccessKeyId"], Status="Active")
     sts.get_caller_identity()
     wrong = as_somebody(cluster, "sts", {**key, "SecretAccessKey": "x" * 40})
-    assert refused(wrong.get_caller_identity)[0] == "SignatureDoesNotMatch"
+    assert refused(wrong.get_caller_identity).code == "SignatureDoesNotMatch"
     iam.delete_access_key(UserName=name, AccessKeyId=key["AccessKeyId"])
-    assert refused(sts.get_caller_identity)[0] == "InvalidClientTokenId"
-    assert refused(as_somebody(cluster, "lambda", key).list_functions)[0] == "UnrecognizedClientException"
+    assert refused(sts.get_caller_identity).code == "InvalidClientTokenId"
+    assert refused(as_somebody(cluster, "lambda", key).list_functions).code == "UnrecognizedClientException"
 
 
 def test_a_role_is_assumed_by_those_it_trusts(cluster, iam, user, unique):
@@ -197,9 +193,9 @@ def test_a_role_is_assumed_by_those_it_trusts(cluster, iam, user, unique):
     sts = as_somebody(cluster, "sts", key)
     assume = dict(RoleArn=role["Arn"], RoleSessionName="one")
     text = f"User: {me} is not authorized to perform: sts:AssumeRole on resource: {role['Arn']}"
-    assert refused(sts.assume_role, **assume) == ("AccessDenied", text, 403)
+    assert refused(sts.assume_role, **assume) == (403, "AccessDenied", text)
     iam.update_assume_role_policy(RoleName=role["RoleName"], PolicyDocument=trust({"AWS": me}))
-    iam.put_role_policy(RoleName=role["RoleName"], PolicyName="p", PolicyDocument=document(allow("lambda:List*")))
+    iam.put_role_policy(RoleName=role["RoleName"], PolicyName="p", PolicyDocument=policy(allow("lambda:List*")))
     assumed = sts.assume_role(**assume)
     session = assumed["Credentials"]
     assert assumed["AssumedRoleUser"]["AssumedRoleId"] == f"{role['RoleId']}:one" and session["AccessKeyId"].startswith(
@@ -209,18 +205,18 @@ def test_a_role_is_assumed_by_those_it_trusts(cluster, iam, user, unique):
     assert as_somebody(cluster, "sts", session).get_caller_identity()["Arn"] == arn
     functions = as_somebody(cluster, "lambda", session)
     functions.list_functions()
-    assert f"User: {arn} is not authorized" in refused(functions.get_account_settings)[1]
-    narrow = sts.assume_role(**assume, Policy=document(allow("lambda:Get*")))["Credentials"]
-    text = refused(as_somebody(cluster, "lambda", narrow).list_functions)[1]
+    assert f"User: {arn} is not authorized" in refused(functions.get_account_settings).message
+    narrow = sts.assume_role(**assume, Policy=policy(allow("lambda:Get*")))["Credentials"]
+    text = refused(as_somebody(cluster, "lambda", narrow).list_functions).message
     assert "because no session policy allows the lambda:ListFunctions action" in text
     forged = {**session, "SessionToken": session["SessionToken"][:-4] + "AAAA"}
-    assert refused(as_somebody(cluster, "sts", forged).get_caller_identity)[0] == "InvalidClientTokenId"
-    assert "MaxSessionDuration" in refused(sts.assume_role, **assume, DurationSeconds=43200)[1]
+    assert refused(as_somebody(cluster, "sts", forged).get_caller_identity).code == "InvalidClientTokenId"
+    assert "MaxSessionDuration" in refused(sts.assume_role, **assume, DurationSeconds=43200).message
     # A role that is created anew under the name is somebody else.
     iam.delete_role_policy(RoleName=role["RoleName"], PolicyName="p")
     iam.delete_role(RoleName=role["RoleName"])
     iam.create_role(RoleName=role["RoleName"], AssumeRolePolicyDocument=trust({"AWS": me}))
-    assert refused(as_somebody(cluster, "sts", session).get_caller_identity)[0] == "InvalidClientTokenId"
+    assert refused(as_somebody(cluster, "sts", session).get_caller_identity).code == "InvalidClientTokenId"
 
 
 def test_a_role_is_assumed_or_not_by_its_tags(cluster, iam, user, unique):
@@ -230,13 +226,11 @@ def test_a_role_is_assumed_or_not_by_its_tags(cluster, iam, user, unique):
     assume = dict(RoleArn=role["Arn"], RoleSessionName="one")
     sts = as_somebody(cluster, "sts", key)
     tagged = {"StringEquals": {"aws:ResourceTag/env": "prod"}}
-    iam.put_user_policy(
-        UserName=name, PolicyName="p", PolicyDocument=document(allow("sts:AssumeRole", Condition=tagged))
-    )
+    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=policy(allow("sts:AssumeRole", Condition=tagged)))
     sts.assume_role(**assume)
     deny = {**allow("sts:AssumeRole", Condition=tagged), "Effect": "Deny"}
-    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document(allow("sts:AssumeRole"), deny))
-    assert refused(sts.assume_role, **assume)[0] == "AccessDenied"
+    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=policy(allow("sts:AssumeRole"), deny))
+    assert refused(sts.assume_role, **assume).code == "AccessDenied"
 
 
 def test_tags_of_a_session_count_and_go_along_a_chain(cluster, iam, user, unique):
@@ -244,10 +238,10 @@ def test_tags_of_a_session_count_and_go_along_a_chain(cluster, iam, user, unique
     condition = {"StringEquals": {"aws:PrincipalTag/tenant": "blue", "aws:SourceIdentity": "alice"}}
 
     def role(suffix, principal, action):
-        policy = document({"Effect": "Allow", "Principal": {"AWS": principal}, "Action": action})
+        document = policy({"Effect": "Allow", "Principal": {"AWS": principal}, "Action": action})
         tags = [{"Key": "tenant", "Value": "all"}]
-        made = iam.create_role(RoleName=f"{suffix}-{unique}", AssumeRolePolicyDocument=policy, Tags=tags)["Role"]
-        allowed = document(allow("lambda:ListFunctions", Condition=condition), allow("iam:GetUser"))
+        made = iam.create_role(RoleName=f"{suffix}-{unique}", AssumeRolePolicyDocument=document, Tags=tags)["Role"]
+        allowed = policy(allow("lambda:ListFunctions", Condition=condition), allow("iam:GetUser"))
         iam.put_role_policy(RoleName=made["RoleName"], PolicyName="p", PolicyDocument=allowed)
         return made["Arn"]
 
@@ -258,11 +252,11 @@ def test_tags_of_a_session_count_and_go_along_a_chain(cluster, iam, user, unique
     tagged = dict(
         **plain, Tags=[{"Key": "Tenant", "Value": "blue"}], TransitiveTagKeys=["tenant"], SourceIdentity="alice"
     )
-    assert f"sts:TagSession on resource: {first}" in refused(sts.assume_role, **tagged)[1]
+    assert f"sts:TagSession on resource: {first}" in refused(sts.assume_role, **tagged).message
     session = sts.assume_role(**plain)["Credentials"]
-    assert refused(as_somebody(cluster, "lambda", session).list_functions)[0] == "AccessDeniedException"
+    assert refused(as_somebody(cluster, "lambda", session).list_functions).code == "AccessDeniedException"
     text = "Must specify userName when calling with non-User credentials"
-    assert refused(as_somebody(cluster, "iam", session).get_user) == ("ValidationError", text, 400)
+    assert refused(as_somebody(cluster, "iam", session).get_user) == (400, "ValidationError", text)
     trusted = trust({"AWS": f"arn:aws:iam::{ACCOUNT}:user/{name}"}).replace("sts:AssumeRole", "sts:*")
     iam.update_assume_role_policy(RoleName=f"a-{unique}", PolicyDocument=trusted)
     assumed = sts.assume_role(**tagged)
@@ -272,9 +266,9 @@ def test_tags_of_a_session_count_and_go_along_a_chain(cluster, iam, user, unique
     further = dict(RoleArn=second, RoleSessionName="two")
     as_somebody(cluster, "lambda", chained.assume_role(**further)["Credentials"]).list_functions()
     other = [{"Key": "TENANT", "Value": "red"}]
-    assert refused(chained.assume_role, **further, Tags=other)[0] == "InvalidParameterValue"
+    assert refused(chained.assume_role, **further, Tags=other).code == "InvalidParameterValue"
     text = "The source identity is already set for this assume role session"
-    assert refused(chained.assume_role, **further, SourceIdentity="bob")[:2] == ("ValidationError", text)
+    assert refused(chained.assume_role, **further, SourceIdentity="bob")[1:] == ("ValidationError", text)
 
 
 def test_a_function_is_shown_with_its_tags_to_who_may_list_them(cluster, client, iam, user, unique):
@@ -286,10 +280,10 @@ def test_a_function_is_shown_with_its_tags_to_who_may_list_them(cluster, client,
     )
     client.create_function(FunctionName=function, **create)
     functions = as_somebody(cluster, "lambda", key)
-    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document(allow("lambda:GetFunction")))
+    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=policy(allow("lambda:GetFunction")))
     shown = functions.get_function(FunctionName=function)
     assert "Tags" not in shown and shown["TagsError"]["ErrorCode"] == "AccessDeniedException"
-    iam.put_user_policy(UserName=name, PolicyName="q", PolicyDocument=document(allow("lambda:ListTags")))
+    iam.put_user_policy(UserName=name, PolicyName="q", PolicyDocument=policy(allow("lambda:ListTags")))
     shown = functions.get_function(FunctionName=function)
     assert shown["Tags"] == {"a": "b"} and "TagsError" not in shown
     client.delete_function(FunctionName=function)
@@ -297,16 +291,16 @@ def test_a_function_is_shown_with_its_tags_to_who_may_list_them(cluster, client,
 
 def test_a_rejection_of_a_layer_names_who_asked(cluster, iam, user, unique):
     name, key = user
-    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document(allow(["lambda:*", "iam:PassRole"])))
+    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=policy(allow(["lambda:*", "iam:PassRole"])))
     functions = as_somebody(cluster, "lambda", key)
     layer = "arn:aws:lambda:us-east-1:111111111111:layer:l:1"
     text = f"User: arn:aws:iam::{ACCOUNT}:user/{name} is not authorized to perform: lambda:GetLayerVersion on resource: {layer}"
-    assert refused(functions.get_layer_version_by_arn, Arn=layer)[1].startswith(text)
+    assert refused(functions.get_layer_version_by_arn, Arn=layer).message.startswith(text)
     role = f"arn:aws:iam::{ACCOUNT}:role/r"
     create = dict(
         Role=role, Runtime="python3.11", Handler="f.handler", Code={"ZipFile": zipped(HANDLER)}, Layers=[layer]
     )
-    assert refused(functions.create_function, FunctionName=f"f-{unique}", **create)[1].startswith(text)
+    assert refused(functions.create_function, FunctionName=f"f-{unique}", **create).message.startswith(text)
 
 
 ENVIRONMENT = {
@@ -341,10 +335,8 @@ def test_a_function_finds_credentials_of_its_role(cluster, client, iam, unique):
     arn = f"arn:aws:sts::{ACCOUNT}:assumed-role/{role['RoleName']}/{name}"
     assert as_somebody(cluster, "sts", keys).get_caller_identity()["Arn"] == arn
     functions = as_somebody(cluster, "lambda", keys)
-    assert f"User: {arn} is not authorized" in refused(functions.list_functions)[1]
-    iam.put_role_policy(
-        RoleName=role["RoleName"], PolicyName="p", PolicyDocument=document(allow("lambda:ListFunctions"))
-    )
+    assert f"User: {arn} is not authorized" in refused(functions.list_functions).message
+    iam.put_role_policy(RoleName=role["RoleName"], PolicyName="p", PolicyDocument=policy(allow("lambda:ListFunctions")))
     functions.list_functions()
     client.delete_function(FunctionName=name)
 
@@ -372,22 +364,22 @@ def test_a_session_of_a_user_is_the_user(cluster, user):
     session = as_somebody(cluster, "sts", key).get_session_token(DurationSeconds=900)["Credentials"]
     again = as_somebody(cluster, "sts", session)
     assert again.get_caller_identity()["Arn"] == f"arn:aws:iam::{ACCOUNT}:user/{name}"
-    assert refused(again.get_session_token)[0] == "AccessDenied"
+    assert refused(again.get_session_token).code == "AccessDenied"
 
 
 @pytest.mark.parametrize("is_root", [False, True])
 def test_a_session_token_cannot_call_iam_without_mfa(cluster, iam, user, is_root):
     name, key = user
-    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document(allow("*")))
+    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=policy(allow("*")))
     sts = cluster.client(service="sts") if is_root else as_somebody(cluster, "sts", key)
     device = {"SerialNumber": f"arn:aws:iam::{ACCOUNT}:mfa/{name}", "TokenCode": "123456"}
-    assert refused(sts.get_session_token, **device)[0] == "AccessDenied"
+    assert refused(sts.get_session_token, **device).code == "AccessDenied"
     session = sts.get_session_token()["Credentials"]
     as_somebody(cluster, "lambda", session).list_functions()
     denied = as_somebody(cluster, "iam", session)
-    assert refused(denied.create_access_key, UserName=name)[0] == "InvalidClientTokenId"
-    assert refused(denied.list_roles)[0] == "InvalidClientTokenId"
-    assert refused(as_somebody(cluster, "sts", session).get_federation_token, Name="bob")[0] == "AccessDenied"
+    assert refused(denied.create_access_key, UserName=name).code == "InvalidClientTokenId"
+    assert refused(denied.list_roles).code == "InvalidClientTokenId"
+    assert refused(as_somebody(cluster, "sts", session).get_federation_token, Name="bob").code == "AccessDenied"
 
     stacks = as_somebody(cluster, "cloudformation", session)
     template = json.dumps({"Resources": {"User": {"Type": "AWS::IAM::User"}}})
@@ -409,19 +401,19 @@ def test_a_trust_policy_for_github_must_limit_the_subject(iam, unique):
         "Principal": {"Federated": f"arn:aws:iam::{ACCOUNT}:oidc-provider/{github}"},
     }
     limited = {**anyone, "Condition": {"StringLike": {f"{github}:sub": "repo:my-org/*"}}}
-    code, text, _ = refused(iam.create_role, RoleName=unique, AssumeRolePolicyDocument=document(anyone))
+    _, code, text = refused(iam.create_role, RoleName=unique, AssumeRolePolicyDocument=policy(anyone))
     assert code == "MalformedPolicyDocument" and f"{github}:sub" in text
-    iam.create_role(RoleName=unique, AssumeRolePolicyDocument=document(limited))
-    assert refused(iam.update_assume_role_policy, RoleName=unique, PolicyDocument=document(anyone))[0] == code
+    iam.create_role(RoleName=unique, AssumeRolePolicyDocument=policy(limited))
+    assert refused(iam.update_assume_role_policy, RoleName=unique, PolicyDocument=policy(anyone)).code == code
 
 
 def test_a_federated_user_may_do_what_both_its_user_and_its_policy_allow(cluster, iam, user):
     name, key = user
     sts = as_somebody(cluster, "sts", key)
-    assert refused(sts.get_federation_token, Name="bob")[0] == "AccessDenied"
-    allowed = document(allow("sts:GetFederationToken"), allow("lambda:ListFunctions"))
+    assert refused(sts.get_federation_token, Name="bob").code == "AccessDenied"
+    allowed = policy(allow("sts:GetFederationToken"), allow("lambda:ListFunctions"))
     iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=allowed)
-    made = sts.get_federation_token(Name="bob", Policy=document(allow("lambda:*")))
+    made = sts.get_federation_token(Name="bob", Policy=policy(allow("lambda:*")))
     assert made["FederatedUser"] == {
         "FederatedUserId": f"{ACCOUNT}:bob",
         "Arn": f"arn:aws:sts::{ACCOUNT}:federated-user/bob",
@@ -429,10 +421,10 @@ def test_a_federated_user_may_do_what_both_its_user_and_its_policy_allow(cluster
     assert as_somebody(cluster, "sts", made["Credentials"]).get_caller_identity()["Arn"] == made["FederatedUser"]["Arn"]
     functions = as_somebody(cluster, "lambda", made["Credentials"])
     functions.list_functions()
-    assert refused(functions.list_layers)[0] == "AccessDeniedException"
+    assert refused(functions.list_layers).code == "AccessDeniedException"
     nothing = sts.get_federation_token(Name="bob")["Credentials"]
-    assert refused(as_somebody(cluster, "lambda", nothing).list_functions)[0] == "AccessDeniedException"
-    assert refused(as_somebody(cluster, "iam", made["Credentials"]).get_user)[0] == "InvalidClientTokenId"
+    assert refused(as_somebody(cluster, "lambda", nothing).list_functions).code == "AccessDeniedException"
+    assert refused(as_somebody(cluster, "iam", made["Credentials"]).get_user).code == "InvalidClientTokenId"
 
 
 def test_all_gateways_know_new_keys_and_roles_can_be_enforced(tmp_path, unique):
@@ -446,26 +438,26 @@ def test_all_gateways_know_new_keys_and_roles_can_be_enforced(tmp_path, unique):
         create = dict(FunctionName="f", Runtime="python3.11", Handler="f.handler", Code={"ZipFile": zipped(HANDLER)})
         text = "The role defined for the function cannot be assumed by Lambda."
         role = f"arn:aws:iam::{ACCOUNT}:role/r"
-        assert refused(functions.create_function, Role=role, **create)[:2] == ("InvalidParameterValueException", text)
+        assert refused(functions.create_function, Role=role, **create)[1:] == ("InvalidParameterValueException", text)
         iam.create_role(RoleName="r", AssumeRolePolicyDocument=trust({"Service": "ec2.amazonaws.com"}))
-        assert refused(functions.create_function, Role=role, **create)[1] == text
+        assert refused(functions.create_function, Role=role, **create).message == text
         iam.update_assume_role_policy(RoleName="r", PolicyDocument=trust({"Service": "lambda.amazonaws.com"}))
         # What the function's events go to has to be allowed to its role, too.
         queue = f"arn:aws:sqs:us-east-1:{ACCOUNT}:q"
         dead = dict(DeadLetterConfig={"TargetArn": queue})
         text = "The provided execution role does not have permissions to call SendMessage on SQS"
-        assert refused(functions.create_function, Role=role, **create, **dead)[1] == text
+        assert refused(functions.create_function, Role=role, **create, **dead).message == text
         functions.create_function(Role=role, **create)
         until(lambda: functions.get_function_configuration(FunctionName="f")["State"] == "Active", "f is active")
-        assert refused(functions.update_function_configuration, FunctionName="f", **dead)[1] == text
+        assert refused(functions.update_function_configuration, FunctionName="f", **dead).message == text
         destination = dict(FunctionName="f", DestinationConfig={"OnFailure": {"Destination": queue}})
         text = f"The function's execution role does not have permissions to call SendMessage on {queue}"
-        assert refused(functions.put_function_event_invoke_config, **destination)[:2] == (
+        assert refused(functions.put_function_event_invoke_config, **destination)[1:] == (
             "InvalidParameterValueException",
             text,
         )
-        iam.put_role_policy(RoleName="r", PolicyName="p", PolicyDocument=document(allow("sqs:Send*", queue)))
+        iam.put_role_policy(RoleName="r", PolicyName="p", PolicyDocument=policy(allow("sqs:Send*", queue)))
         until(lambda: functions.put_function_event_invoke_config(**destination), "the policy is known")
         functions.update_function_configuration(FunctionName="f", **dead)
-        subprocess.run([HEARTH, "try"], env=cluster.env(), check=True, timeout=120)
+        run_hearth("try", env=cluster.env())
         assert [one["RoleName"] for one in iam.list_roles()["Roles"]] == ["r"]

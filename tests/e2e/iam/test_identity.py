@@ -19,8 +19,8 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from support.harness import Cluster, active, free_port, invoke, until, zipped
-from support.identity import TRUST
+from support.harness import Cluster, active, free_port, invoke_ok, until, zipped
+from support.iam import TRUST
 
 ACCOUNT = "000000000000"
 AUDIENCE = "sts.amazonaws.com"
@@ -44,7 +44,7 @@ def handler(event, context):
 def shown(cluster):
     """What a function finds whose role is called as a policy that MinIO has."""
     iam, client = cluster.client(service="iam"), cluster.client()
-    role = iam.create_role(RoleName="readwrite", AssumeRolePolicyDocument=json.dumps(TRUST))["Role"]["Arn"]
+    role = iam.create_role(RoleName="readwrite", AssumeRolePolicyDocument=TRUST)["Role"]["Arn"]
     client.create_function(
         FunctionName="identified",
         Role=role,
@@ -55,8 +55,7 @@ def shown(cluster):
         Code={"ZipFile": zipped({"app.py": APP})},
     )
     active(client, "identified")
-    response, found = invoke(client, "identified")
-    assert "FunctionError" not in response, found
+    found = invoke_ok(client, "identified")
     yield found
     client.delete_function(FunctionName="identified")
     iam.delete_role(RoleName="readwrite")
@@ -201,7 +200,7 @@ def test_a_destination_sees_the_role_that_sends(tmp_path):
             until(lambda: s3.create_bucket(Bucket="ended"), "a bucket")
             # Roles are called as policies that MinIO has of itself.
             for name in ["readonly", "readwrite"]:
-                role = iam.create_role(RoleName=name, AssumeRolePolicyDocument=json.dumps(TRUST))["Role"]["Arn"]
+                role = iam.create_role(RoleName=name, AssumeRolePolicyDocument=TRUST)["Role"]["Arn"]
                 client.create_function(
                     FunctionName=name,
                     Role=role,

@@ -17,6 +17,7 @@ from botocore.exceptions import ClientError
 from support.accounts import create_account
 from support.harness import Cluster, create, until
 from support.principals import ACCOUNT, DENIALS, Principal, allow, create_role, create_user, deny, error_of, policy
+from support.resources import create_table
 
 SERVICES = pathlib.Path(__file__).parents[3] / "services"
 OPERATIONS = [
@@ -196,14 +197,7 @@ def create_resources(cluster, account):
 def storage_members(root):
     root("s3").create_bucket(Bucket=NAME)
     root("s3").put_bucket_tagging(Bucket=NAME, Tagging={"TagSet": TAG_LIST})
-    table = root("dynamodb").create_table(
-        TableName=NAME,
-        BillingMode="PAY_PER_REQUEST",
-        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-        Tags=TAG_LIST,
-        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
-        StreamSpecification={"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"},
-    )["TableDescription"]
+    table = create_table(root("dynamodb"), NAME, Tags=TAG_LIST, stream="KEYS_ONLY")["TableDescription"]
     changes = {"StreamArn": table["LatestStreamArn"]}
     changes["ShardId"] = root("dynamodbstreams").describe_stream(**changes)["StreamDescription"]["Shards"][0]["ShardId"]
     root("kinesis").create_stream(StreamName=NAME, ShardCount=1, Tags=TAGS)

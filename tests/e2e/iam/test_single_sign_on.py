@@ -17,10 +17,11 @@ import boto3
 import botocore.config
 import pytest
 
-from support.access import ACCOUNT, as_somebody, document, refused
 from support.accounts import create_account
-from support.harness import HEARTH, Cluster, until
+from support.errors import refused
+from support.harness import HEARTH, Cluster, run_hearth, until
 from support.oidc import first_url, started, trust_provider
+from support.principals import ACCOUNT, as_somebody, policy
 from support.sdks import needed
 
 
@@ -108,7 +109,7 @@ def test_a_token_gives_the_permissions_of_the_role_also_while_the_provider_is_do
     provider.process.wait()
     for keys in (session["Credentials"], assume(cluster, provider, token)["Credentials"]):
         as_somebody(cluster, "lambda", keys).list_functions()
-        assert refused(as_somebody(cluster, "iam", keys).list_users)[0] == "AccessDenied"
+        assert refused(as_somebody(cluster, "iam", keys).list_users).code == "AccessDenied"
 
 
 def test_policies_of_the_role_see_the_claims_of_the_session(cluster, provider):
@@ -123,9 +124,9 @@ def test_policies_of_the_role_see_the_claims_of_the_session(cluster, provider):
         (f"{prefix}:groups", "a claim that the session did not keep", True),
     ]:
         deny = {"Effect": "Deny", "Action": "*", "Resource": "*", "Condition": {"StringEquals": {key: value}}}
-        iam.put_role_policy(RoleName=provider.role_name, PolicyName="deny", PolicyDocument=document(deny))
+        iam.put_role_policy(RoleName=provider.role_name, PolicyName="deny", PolicyDocument=policy(deny))
         if is_denied:
-            assert "explicit deny" in refused(session.list_functions)[1], key
+            assert "explicit deny" in refused(session.list_functions).message, key
         else:
             session.list_functions()
 
@@ -140,12 +141,14 @@ def test_other_tokens_are_rejected(cluster, provider):
         "no signature": f"{unsigned}.{claims}.",
         "no token": "a.b.c.d",
     }
-    codes = {what: refused(lambda token=token: assume(cluster, provider, token))[0] for what, token in invalid.items()}
+    codes = {
+        what: refused(lambda token=token: assume(cluster, provider, token)).code for what, token in invalid.items()
+    }
     assert codes == dict.fromkeys(invalid, "InvalidIdentityToken")
-    assert refused(lambda: assume(cluster, provider, of_bob))[0] == "AccessDenied"
+    assert refused(lambda: assume(cluster, provider, of_bob)).code == "AccessDenied"
     assume(cluster, provider, valid)
     cluster.client(service="iam").delete_open_id_connect_provider(OpenIDConnectProviderArn=provider.arn)
-    assert refused(lambda: assume(cluster, provider, valid))[0] == "InvalidIdentityToken"
+    assert refused(lambda: assume(cluster, provider, valid)).code == "InvalidIdentityToken"
 
 
 def test_an_sdk_signs_in_with_a_token_file(cluster, provider, tmp_path, monkeypatch):
@@ -172,7 +175,7 @@ def test_login_serves_the_aws_cli_until_logout(cluster, provider, tmp_path, flow
     caller = caller_of_cli(cluster, env, "--profile", "hearth")
     assert f":assumed-role/{provider.role_name}/" in caller.stdout, caller.stderr
     assert json.loads(file.read_text())["credentials"]["AccessKeyId"] != stored["credentials"]["AccessKeyId"]
-    subprocess.run([HEARTH, "logout"], env=env, check=True, timeout=60)
+    run_hearth("logout", env=env)
     assert "hearth login" in caller_of_cli(cluster, env, "--profile", "hearth").stderr
 
 
@@ -201,7 +204,7 @@ def test_a_denied_call_is_in_the_audit_log_and_the_key_shows_its_use(cluster):
 def test_a_member_account_has_its_own_providers_and_events(cluster, provider):
     member, token = create_account(cluster, f"team-{uuid.uuid4().hex[:8]}"), id_token(provider, "alice")
     without_provider = types.SimpleNamespace(role=member.role)
-    assert refused(lambda: assume(cluster, without_provider, token))[0] == "InvalidIdentityToken"
+    assert refused(lambda: assume(cluster, without_provider, token)).code == "InvalidIdentityToken"
     own = trust_provider(member, provider.issuer)
     keys = assume(cluster, own, token)["Credentials"]
     assert as_somebody(cluster, "sts", keys).get_caller_identity()["Account"] == member.id

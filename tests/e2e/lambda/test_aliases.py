@@ -4,8 +4,9 @@ import collections
 
 import pytest
 
+from support.errors import refused
 from support.harness import create, invoke
-from support.versions import app, arn, document, refused, update
+from support.versions import app, arn, document, update
 
 
 @pytest.fixture

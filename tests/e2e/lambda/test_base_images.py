@@ -2,11 +2,10 @@
 
 import base64
 import json
-import subprocess
 
 import pytest
 
-from support.harness import HEARTH, ROOT, RUNTIMES, Cluster, create, invoke, until
+from support.harness import ROOT, RUNTIMES, Cluster, create, invoke_ok, run_hearth, until
 from support.images import ENTRY, NAME, PASSWORD
 from support.registry import INDEX, MANIFEST, Builder, Registry, htpasswd, layer, run
 
@@ -125,17 +124,13 @@ def test_a_runtime_is_created_from_a_base_image(base, tmp_path):
     packs.mkdir()
 
     def runtime(*words):
-        done = subprocess.run(
-            [HEARTH, "runtime", *words, "--runtimes-dir", packs], capture_output=True, text=True, timeout=120
-        )
+        done = run_hearth("runtime", *words, "--runtimes-dir", packs, check=False)
         assert done.returncode == 0, done.stderr
         return done.stdout
 
     def call(client, name, **members):
         create(client, name, {"app.py": APP, "wrapper": WRAPPER}, RUNTIME, **members)
-        response, got = invoke(client, name, {"n": 1}, LogType="Tail")
-        assert "FunctionError" not in response, got
-        return got
+        return invoke_ok(client, name, {"n": 1}, LogType="Tail")
 
     with Cluster(tmp_path / "cluster", runtimes=packs) as cluster:
         client = cluster.client()

@@ -9,9 +9,10 @@ import botocore.exceptions
 import pytest
 
 from support.capacity_providers import OPERATOR, VPC, arn, on, provide, tags
+from support.errors import refused
 from support.harness import Cluster, active, create, invoke, nodes, processes, until
 from support.provisioned import wait_ready
-from support.versions import document, refused
+from support.versions import document
 
 APP = """
 import time

@@ -8,7 +8,7 @@ import tempfile
 
 import pytest
 
-from support.harness import HEARTH, ROLE, Cluster, active, create, free_port, hearth, invoke, until, zipped
+from support.harness import HEARTH, ROLE, Cluster, active, create, free_port, hearth, invoke, run_hearth, until, zipped
 
 BOOTSTRAP = """#!/bin/bash
 api=http://$AWS_LAMBDA_RUNTIME_API/2018-06-01/runtime/invocation
@@ -57,7 +57,7 @@ def test_a_runtime_is_installed_on_first_use_and_distributed_to_a_cluster(tmp_pa
         assert cluster.output().count(f"The runtime {OS_ONLY} is installed") == 1
 
     archive = tmp_path / "runtime.tar.gz"
-    subprocess.run([HEARTH, "runtime", "export", OS_ONLY, archive, "--runtimes-dir", runtimes], check=True)
+    run_hearth("runtime", "export", OS_ONLY, archive, "--runtimes-dir", runtimes)
     with Cluster(tmp_path / "second", workers=2, runtimes=tmp_path / "empty") as cluster:
         damaged = tmp_path / "damaged.tar.gz"
         damaged.write_bytes(archive.read_bytes()[:100_000])

@@ -8,6 +8,7 @@ import urllib.parse
 import botocore.exceptions
 import pytest
 
+from support.errors import refused
 from support.harness import ROLE, active, create, zipped
 from support.raw_requests import ask, signed
 
@@ -74,12 +75,6 @@ def test_versions_are_rejected_where_only_functions_are_meant(cluster, function)
         assert ask(cluster, "PUT", f"{FUNCTIONS}/{function}:1/{part}", {}) == refused
 
 
-def refused(call, **members):
-    with pytest.raises(botocore.exceptions.ClientError) as error:
-        call(**members)
-    return error.value.response["Error"]["Code"], error.value.response["Error"]["Message"]
-
-
 ACCESS_POINT = "arn:aws:elasticfilesystem:us-east-1:000000000000:access-point/fsap-00000000000000000"
 
 
@@ -140,7 +135,7 @@ def test_rejections_of_a_new_function(client, name, members, code, text):
         "Code": {"ZipFile": zipped(APP)},
         **members,
     }
-    assert refused(client.create_function, **request) == (code, text)
+    assert refused(client.create_function, **request)[1:] == (code, text)
 
 
 def test_an_update_is_checked_beside_what_the_function_has(client, function):
@@ -153,7 +148,7 @@ def test_an_update_is_checked_beside_what_the_function_has(client, function):
     active(client, function)
     text = refused(
         client.update_function_configuration, FunctionName=function, LoggingConfig={"SystemLogLevel": "WARN"}
-    )[1]
+    ).message
     assert text.startswith("LogLevel is not supported")
 
 
@@ -206,21 +201,21 @@ def test_a_new_functions_name_takes_no_qualifier(client, name):
         Role=ROLE,
         Handler="app.handler",
         Code={"ZipFile": zipped(APP)},
-    )
+    )[1:]
     assert code == "ValidationException" and "Member must satisfy regular expression pattern" in text
 
 
 def test_an_image_is_not_for_a_zip_function(client, function):
-    assert refused(client.update_function_code, FunctionName=function, ImageUri="x") == (
+    assert refused(client.update_function_code, FunctionName=function, ImageUri="x")[1:] == (
         "InvalidParameterValueException",
         "Please don't provide ImageUri when updating a function with packageType Zip.",
     )
-    assert refused(client.update_function_code, FunctionName="nobody", ImageUri="x")[0] == "ResourceNotFoundException"
+    assert refused(client.update_function_code, FunctionName="nobody", ImageUri="x").code == "ResourceNotFoundException"
 
 
 def test_tags_of_what_there_is_not(client):
     arn = "arn:aws:lambda:us-east-1:000000000000:code-signing-config:csc-00000000000000000"
-    assert refused(client.list_tags, Resource=arn) == (
+    assert refused(client.list_tags, Resource=arn)[1:] == (
         "ResourceNotFoundException",
         "The resource you requested does not exist.",
     )
@@ -259,7 +254,7 @@ def test_environment_absent_empty_and_too_large(client, name):
     assert made["Environment"] == {"Variables": {}}
     code, text = refused(
         client.update_function_configuration, FunctionName=name, Environment={"Variables": {"BIG": "x" * 4096}}
-    )
+    )[1:]
     assert code == "InvalidParameterValueException"
     assert text.endswith('exceeded the 4KB limit. String measured: {"BIG":"' + "x" * 4096 + '"}')
 

@@ -10,6 +10,7 @@ import botocore.exceptions
 import pytest
 
 from support.harness import Cluster, create, invoke, until
+from support.principals import allow, create_role
 
 PYTHON = """
 import os, time
@@ -70,15 +71,9 @@ def packed(folder, within=""):
 @pytest.fixture(scope="module")
 def role(cluster):
     """A role as AWS's guide has it for durable functions. This one may also invoke others."""
-    iam = cluster.client(service="iam")
-    trust = {
-        "Statement": [{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "lambda.amazonaws.com"}}]
-    }
-    arn = iam.create_role(RoleName="durable", AssumeRolePolicyDocument=json.dumps(trust))["Role"]["Arn"]
+    arn = create_role(cluster, "lambda", allow("lambda:InvokeFunction"), name="durable")
     managed = "arn:aws:iam::aws:policy/service-role/AWSLambdaBasicDurableExecutionRolePolicy"
-    iam.attach_role_policy(RoleName="durable", PolicyArn=managed)
-    others = {"Statement": [{"Effect": "Allow", "Action": "lambda:InvokeFunction", "Resource": "*"}]}
-    iam.put_role_policy(RoleName="durable", PolicyName="others", PolicyDocument=json.dumps(others))
+    cluster.client(service="iam").attach_role_policy(RoleName="durable", PolicyArn=managed)
     return arn
 
 

@@ -4,8 +4,9 @@ import re
 
 import pytest
 
+from support.errors import refused
 from support.harness import create
-from support.versions import document, refused
+from support.versions import document
 
 APP = {"app.py": "def handler(e, c):\n    return e\n"}
 MISSING, INVALID = "ResourceNotFoundException", "InvalidParameterValueException"

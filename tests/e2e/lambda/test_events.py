@@ -13,9 +13,9 @@ import grpc
 import pytest
 
 from support.async_invoke import destinations, send
+from support.errors import refused
 from support.harness import ROOT, Cluster, active, create, hearth, invoke, processes, until, zipped
-from support.stand_in import Queue, StandIn
-from support.versions import refused
+from support.stand_in import Queue
 
 APP = """
 import time
@@ -29,23 +29,11 @@ RECORD = {"version", "timestamp", "requestContext", "requestPayload", "responseC
 
 
 @pytest.fixture(scope="module")
-def services(tmp_path_factory):
-    stand_in = StandIn(tmp_path_factory.mktemp("services"))
-    yield stand_in
-    stand_in.stop()
-
-
-@pytest.fixture(scope="module")
 def cluster(tmp_path_factory, services):
     with Cluster(
         tmp_path_factory.mktemp("events"), extra=["--event-retry-base-delay", "200ms"], options=services.options()
     ) as cluster:
         yield cluster.with_role()
-
-
-@pytest.fixture(scope="module")
-def client(cluster):
-    return cluster.client()
 
 
 @pytest.fixture

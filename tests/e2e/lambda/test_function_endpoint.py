@@ -2,8 +2,6 @@
 
 import uuid
 
-import pytest
-
 from support.harness import Cluster, active, invoke, until, zipped
 from support.iam import TRUST, document
 
@@ -31,11 +29,6 @@ def handler(event, context):
     if event["do"] == "echo":
         return event["text"]
 """
-
-
-@pytest.fixture(scope="session")
-def iam(cluster):
-    return cluster.client(service="iam")
 
 
 def deploy(client, iam, name):

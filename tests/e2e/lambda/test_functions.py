@@ -10,14 +10,11 @@ import uuid
 import botocore.exceptions
 import pytest
 
+from support.errors import code_of, refused
 from support.harness import ROLE, ROOT, active, create, invoke, until, zipped
 
 APP = {"app.py": "def handler(event, context):\n    return {'got': event}\n"}
 SECOND = {"app.py": "def handler(event, context):\n    return 'second'\n"}
-
-
-def code(error):
-    return error.value.response["Error"]["Code"]
 
 
 def test_create_returns_pending_and_becomes_active(client, name):
@@ -51,7 +48,7 @@ def test_a_name_is_taken_once(client, name):
     create(client, name, APP)
     with pytest.raises(botocore.exceptions.ClientError) as error:
         create(client, name, APP)
-    assert code(error) == "ResourceConflictException"
+    assert code_of(error) == "ResourceConflictException"
     assert error.value.response["Error"]["Message"] == f"Function already exist: {name}"
 
 
@@ -113,9 +110,10 @@ def test_configuration_changes_reach_the_function(client, name):
 
 def test_revision_id_guards_an_update(client, name):
     create(client, name, APP)
-    with pytest.raises(botocore.exceptions.ClientError) as error:
-        client.update_function_code(FunctionName=name, ZipFile=zipped(SECOND), RevisionId="0" * 36)
-    assert code(error) == "PreconditionFailedException"
+    assert (
+        refused(client.update_function_code, FunctionName=name, ZipFile=zipped(SECOND), RevisionId="0" * 36).code
+        == "PreconditionFailedException"
+    )
 
 
 def test_listing_pages_through_all(client, name):
@@ -136,7 +134,7 @@ def test_delete_ends_it(client, name):
     for call in (client.get_function, client.delete_function, client.invoke):
         with pytest.raises(botocore.exceptions.ClientError) as error:
             call(FunctionName=name)
-        assert code(error) == "ResourceNotFoundException"
+        assert code_of(error) == "ResourceNotFoundException"
         assert f":function:{name}" in error.value.response["Error"]["Message"]
 
 
@@ -171,12 +169,12 @@ def test_reserved_concurrency(client, name):
     assert settings["AccountLimit"]["UnreservedConcurrentExecutions"] <= 995
     with pytest.raises(botocore.exceptions.ClientError) as error:
         client.put_function_concurrency(FunctionName=name, ReservedConcurrentExecutions=901)
-    assert code(error) == "InvalidParameterValueException"
+    assert code_of(error) == "InvalidParameterValueException"
     assert "[100]" in error.value.response["Error"]["Message"]
     # The reservation is the function's, and `$LATEST` is a version.
-    with pytest.raises(botocore.exceptions.ClientError) as error:
-        client.put_function_concurrency(FunctionName=f"{arn}:$LATEST", ReservedConcurrentExecutions=0)
-    assert error.value.response["Error"]["Message"] == (
+    assert refused(
+        client.put_function_concurrency, FunctionName=f"{arn}:$LATEST", ReservedConcurrentExecutions=0
+    ).message == (
         "This operation is permitted on Lambda functions only. Aliases and versions do not support this operation. Please "
         "specify either a function name or an unqualified function ARN."
     )
@@ -228,14 +226,14 @@ def test_a_broken_archive_is_rejected(client, name):
         client.create_function(
             FunctionName=name, Runtime="python3.11", Role=ROLE, Handler="a.b", Code={"ZipFile": b"not a zip"}
         )
-    assert code(error) == "InvalidParameterValueException"
+    assert code_of(error) == "InvalidParameterValueException"
     assert "Could not unzip uploaded file" in error.value.response["Error"]["Message"]
 
 
 def test_model_constraints_give_the_exact_text(client, name):
     with pytest.raises(botocore.exceptions.ClientError) as error:
         client.update_function_configuration(FunctionName=name, MemorySize=100000)
-    assert code(error) == "ValidationException"
+    assert code_of(error) == "ValidationException"
     assert error.value.response["Error"]["Message"] == (
         "1 validation error detected: Value '100000' at 'memorySize' failed to satisfy constraint: "
         "Member must have value less than or equal to 32768"

@@ -10,12 +10,12 @@ import urllib.parse
 import grpc
 import pytest
 
-from support.harness import BOOTSTRAP, ROLE, ROOT, RUNTIMES, Cluster, active, create, invoke, until, zipped
-from support.identity import TRUST
+from support.errors import refused
+from support.harness import BOOTSTRAP, ROLE, ROOT, RUNTIMES, Cluster, active, create, invoke, invoke_ok, until, zipped
+from support.iam import TRUST
 from support.images import ENTRY, NAME, PASSWORD
 from support.registry import INDEX, MANIFEST, Authority, Builder, Registry, TokenServer, htpasswd, layer, run
 from support.snapstart import RESEEDS, SNAP_START, cold_start, settled
-from support.versions import refused
 
 INVALID = "InvalidParameterValueException"
 
@@ -280,11 +280,10 @@ def test_an_entry_point_as_awss_base_images_have_it_and_what_overrides_it(place,
 @pytest.mark.parametrize("sandbox", ["native", "runc"])
 def test_an_image_finds_the_identity_token_of_its_role(place, name, sandbox):
     iam = place.cluster.client(service="iam")
-    role = iam.create_role(RoleName=name, AssumeRolePolicyDocument=json.dumps(TRUST))["Role"]["Arn"]
+    role = iam.create_role(RoleName=name, AssumeRolePolicyDocument=TRUST)["Role"]["Arn"]
     place.create(name, place.push("python", "fn/identified:1"), role=role, Tags={"hearth:sandbox": sandbox})
     variable = "AWS_WEB_IDENTITY_TOKEN_FILE"
-    response, got = invoke(place.client, name, {"env": [variable], "list": ["/run/hearth"]})
-    assert "FunctionError" not in response, got
+    got = invoke_ok(place.client, name, {"env": [variable], "list": ["/run/hearth"]})
     assert (got["env"][variable], got["/run/hearth"]) == ("/run/hearth/identity-token", ["identity-token"])
 
 
@@ -375,10 +374,7 @@ def test_over_tls_a_registry_must_show_a_certificate_of_a_known_ca(place, name):
 def test_an_oci_runtime_runs_an_image_where_the_tag_asks_for_it(place, name):
     uri = place.push("python", "fn/runc:1")
     place.create(name, uri, Tags={"hearth:sandbox": "runc"})
-    response, got = invoke(
-        place.client, name, {"env": ["FROM_IMAGE"], "write": ["/function/new", "/etc/new", "/tmp/new"]}
-    )
-    assert "FunctionError" not in response, got
+    got = invoke_ok(place.client, name, {"env": ["FROM_IMAGE"], "write": ["/function/new", "/etc/new", "/tmp/new"]})
     assert got["pid"] == 1, "the native driver has an init before it"
     assert (got["tag"], got["cwd"], got["uid"], got["env"]) == ("one", "/function", 993, {"FROM_IMAGE": "yes"})
     assert (got["/function/new"], got["/etc/new"], got["/tmp/new"]) == ("Read-only file system",) * 2 + ("written",)

@@ -36,11 +36,6 @@ def cluster(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def client(cluster):
-    return cluster.client()
-
-
-@pytest.fixture(scope="module")
 def api(cluster):
     return cluster.client(service="hearth")
 

@@ -6,11 +6,8 @@ import re
 import botocore.exceptions
 import pytest
 
+from support.errors import code_of
 from support.harness import BOOTSTRAP, create, invoke, until
-
-
-def code(error):
-    return error.value.response["Error"]["Code"]
 
 
 def test_event_and_context_arrive(client, name):
@@ -208,7 +205,7 @@ def test_a_seven_megabyte_event_is_rejected(client, name):
     create(client, name, {"app.py": "def handler(e, c):\n    return 1\n"})
     with pytest.raises(botocore.exceptions.ClientError) as error:
         client.invoke(FunctionName=name, Payload=json.dumps("z" * 7_000_000))
-    assert code(error) == "RequestEntityTooLargeException"
+    assert code_of(error) == "RequestEntityTooLargeException"
     assert error.value.response["ResponseMetadata"]["HTTPStatusCode"] == 413
 
 
@@ -217,7 +214,7 @@ def test_an_event_that_is_not_json_is_rejected(client, name):
     for payload in (b"{not json", '{"name": "J\u00fcrgen"}'.encode("latin-1")):
         with pytest.raises(botocore.exceptions.ClientError) as error:
             client.invoke(FunctionName=name, Payload=payload)
-        assert code(error) == "InvalidRequestContentException"
+        assert code_of(error) == "InvalidRequestContentException"
         assert "Could not parse request body into json" in error.value.response["Error"]["Message"]
 
 
@@ -281,7 +278,7 @@ def test_boto3_is_in_the_python_runtime_as_on_aws(client, name):
 def test_an_unknown_function_is_not_found(client):
     with pytest.raises(botocore.exceptions.ClientError) as error:
         client.invoke(FunctionName="never-made")
-    assert code(error) == "ResourceNotFoundException"
+    assert code_of(error) == "ResourceNotFoundException"
     assert error.value.response["Error"]["Message"] == (
         "Function not found: arn:aws:lambda:us-east-1:000000000000:function:never-made"
     )

@@ -8,10 +8,11 @@ import urllib.request
 
 import pytest
 
+from support.errors import refused
 from support.harness import Cluster, active, create, invoke, zipped
 from support.layers import account, publish
 from support.stand_in import ACCOUNT, StandIn
-from support.versions import document, refused
+from support.versions import document
 
 APP = """
 import os

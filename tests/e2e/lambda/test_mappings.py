@@ -1,13 +1,14 @@
 """Event source mappings: documents by kind of source, lists, changes of state, rejections, tags."""
 
-import json
 import uuid
 
 import pytest
 
+from support.errors import refused
 from support.harness import create, until
+from support.principals import allow, create_role
 from support.raw_requests import ask
-from support.versions import document, refused
+from support.versions import document
 
 APP = {"app.py": "def handler(e, c):\n    return e\n"}
 MISSING, INVALID = "ResourceNotFoundException", "InvalidParameterValueException"
@@ -21,16 +22,7 @@ def arn(name):
 @pytest.fixture(scope="module")
 def role(cluster):
     """A role that may read all sources."""
-    iam = cluster.client(service="iam")
-    trust = {
-        "Version": "2012-10-17",
-        "Statement": [
-            {"Effect": "Allow", "Principal": {"Service": "lambda.amazonaws.com"}, "Action": "sts:AssumeRole"}
-        ],
-    }
-    made = iam.create_role(RoleName="reader-of-sources", AssumeRolePolicyDocument=json.dumps(trust))["Role"]
-    iam.attach_role_policy(RoleName=made["RoleName"], PolicyArn="arn:aws:iam::aws:policy/AdministratorAccess")
-    return made["Arn"]
+    return create_role(cluster, "lambda", allow())
 
 
 @pytest.fixture(scope="module")

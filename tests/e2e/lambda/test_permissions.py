@@ -5,9 +5,10 @@ import json
 
 import pytest
 
+from support.errors import refused
 from support.harness import Cluster, active, create, invoke
 from support.layers import account
-from support.versions import document, refused
+from support.versions import document
 
 APP = {"app.py": "def handler(e, c):\n    return c.invoked_function_arn\n"}
 INVOKE = "lambda:InvokeFunction"

@@ -9,10 +9,11 @@ import time
 import botocore.exceptions
 import pytest
 
+from support.errors import refused
 from support.harness import Cluster, create, invoke, nodes, until
 from support.metrics import lambda_sum
 from support.provisioned import wait_ready
-from support.versions import arn, document, refused, update
+from support.versions import arn, document, update
 
 APP = """
 import os, time, uuid

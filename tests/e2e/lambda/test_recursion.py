@@ -6,10 +6,10 @@ import pytest
 
 from support.async_invoke import destinations, send
 from support.at_rest import holders
+from support.errors import refused
 from support.harness import Cluster, create, invoke, until
 from support.metrics import lambda_sum
-from support.stand_in import Queue, StandIn
-from support.versions import refused
+from support.stand_in import Queue
 
 APP = """
 import os
@@ -24,21 +24,9 @@ STOPPED = (400, "RecursiveInvocationException", TEXT)
 
 
 @pytest.fixture(scope="module")
-def services(tmp_path_factory):
-    stand_in = StandIn(tmp_path_factory.mktemp("services"))
-    yield stand_in
-    stand_in.stop()
-
-
-@pytest.fixture(scope="module")
 def cluster(tmp_path_factory, services):
     with Cluster(tmp_path_factory.mktemp("loops"), options=services.options()) as cluster:
         yield cluster.with_role()
-
-
-@pytest.fixture(scope="module")
-def client(cluster):
-    return cluster.client()
 
 
 @pytest.fixture

@@ -12,9 +12,10 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, pkcs7
 
+from support.errors import refused
 from support.harness import ROLE, Cluster, active, create, invoke, zipped
 from support.signing import NOWHERE, PROFILE
-from support.versions import document, refused
+from support.versions import document
 
 APP = {"app.py": "def handler(e, c):\n    return e\n"}
 MISSING = "ResourceNotFoundException"

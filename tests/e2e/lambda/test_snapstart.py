@@ -11,7 +11,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from support.harness import ROOT, RUNTIMES, Cluster, create, invoke, until
-from support.identity import TRUST
+from support.iam import TRUST
 from support.layers import publish
 from support.metrics import metric, series
 from support.runtimes import NAMES
@@ -220,9 +220,7 @@ def test_without_a_snapshot_both_hooks_run_and_the_version_says_why(client, name
 
 
 def test_a_copy_requests_its_own_credentials(cluster, client, name):
-    role = cluster.client(service="iam").create_role(RoleName=name, AssumeRolePolicyDocument=json.dumps(TRUST))["Role"][
-        "Arn"
-    ]
+    role = cluster.client(service="iam").create_role(RoleName=name, AssumeRolePolicyDocument=TRUST)["Role"]["Arn"]
     version = optimized(client, published(client, name, code=({"app.py": CALLER}, "app.handler"), role=role))
     arn, expiry, without_token, env = invoke(client, version)[1]
     assert arn.endswith(f":assumed-role/{name}/{name}") and without_token == 403

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from support.harness import Cluster, create, invoke, until
-from support.stand_in import Queue, StandIn
+from support.stand_in import Queue
 
 APP = """
 import json
@@ -35,13 +35,6 @@ LOG = "info,hearth_lambda::sources=debug"
 
 
 @pytest.fixture(scope="module")
-def services(tmp_path_factory):
-    stand_in = StandIn(tmp_path_factory.mktemp("services"))
-    yield stand_in
-    stand_in.stop()
-
-
-@pytest.fixture(scope="module")
 def cluster(tmp_path_factory, services):
     with Cluster(
         tmp_path_factory.mktemp("sources"),
@@ -52,11 +45,6 @@ def cluster(tmp_path_factory, services):
         options=services.options(),
     ) as cluster:
         yield cluster.with_role()
-
-
-@pytest.fixture(scope="module")
-def client(cluster):
-    return cluster.client()
 
 
 @pytest.fixture

@@ -8,15 +8,8 @@ import pytest
 
 from support.harness import Cluster, create, until
 from support.metrics import cloudwatch_maximum
-from support.stand_in import ACCOUNT, Queue, StandIn
+from support.stand_in import ACCOUNT, Queue
 from support.streams import APP, batches, read, wait
-
-
-@pytest.fixture(scope="module")
-def services(tmp_path_factory):
-    stand_in = StandIn(tmp_path_factory.mktemp("services"))
-    yield stand_in
-    stand_in.stop()
 
 
 @pytest.fixture(scope="module")
@@ -27,11 +20,6 @@ def cluster(tmp_path_factory, services):
     )
     with Cluster(tmp_path_factory.mktemp("streams"), gateways=2, options=options) as cluster:
         yield cluster.with_role()
-
-
-@pytest.fixture(scope="module")
-def client(cluster):
-    return cluster.client()
 
 
 class Table:

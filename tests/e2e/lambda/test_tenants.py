@@ -6,8 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from support.harness import Cluster, create, invoke, until
-from support.versions import refused
+from support.errors import refused
+from support.harness import Cluster, create, invoke, invoke_ok, until
 
 APP = """
 import logging, uuid
@@ -35,8 +35,7 @@ def function(client, name):
 
 
 def run(client, name, tenant):
-    response, got = invoke(client, name, {}, TenantId=tenant)
-    assert "FunctionError" not in response, got
+    got = invoke_ok(client, name, {}, TenantId=tenant)
     assert got["tenant"] == tenant and got["seen"] == [tenant], got
     return got["sandbox"]
 

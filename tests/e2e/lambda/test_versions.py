@@ -3,8 +3,9 @@
 import base64
 import hashlib
 
+from support.errors import refused
 from support.harness import Cluster, active, create, invoke, until, zipped
-from support.versions import app, arn, document, refused, update
+from support.versions import app, arn, document, update
 
 
 def test_a_version_is_a_snapshot_and_shows_its_number(client, name):

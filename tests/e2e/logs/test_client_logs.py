@@ -6,7 +6,7 @@ import time
 import pytest
 
 from support.apigateway import send, uri
-from support.harness import create, until
+from support.harness import create, permit_service, until
 from support.urls import ask
 
 APP = "def handler(event, context): return {'statusCode': 201, 'body': 'abc'}"
@@ -48,9 +48,7 @@ def test_a_client_writes_events(logs):
 
 def test_apis_write_access_logs(cluster, client, logs):
     arn = create(client, "logged", {"app.py": APP})["FunctionArn"]
-    client.add_permission(
-        FunctionName="logged", StatementId="api", Action="lambda:InvokeFunction", Principal="apigateway.amazonaws.com"
-    )
+    permit_service(client, "logged", "apigateway")
     logs.create_log_group(logGroupName="access")
     group = logs.describe_log_groups(logGroupNamePrefix="access")["logGroups"][0]["arn"]
     form = (

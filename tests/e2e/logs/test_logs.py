@@ -17,7 +17,8 @@ import botocore.credentials
 import botocore.exceptions
 import pytest
 
-from support.harness import ROOT, Cluster, create, invoke, until
+from support.errors import refused
+from support.harness import ROOT, Cluster, create, invoke, permit_service, until
 
 APP = """
 import sys
@@ -60,11 +61,6 @@ def cluster(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def client(cluster):
-    return cluster.client()
-
-
-@pytest.fixture(scope="module")
 def logs(cluster):
     # Live Tail's host prefix is for AWS's names of hosts.
     return cluster.client(service="logs", inject_host_prefix=False)
@@ -95,13 +91,6 @@ def printed(client, logs, name):
     group, stream, request_id = print_three(client, name)
     whole(lambda: logs.get_log_events(logGroupName=group, logStreamName=stream))
     return group, stream, request_id
-
-
-def refused(call, **arguments):
-    with pytest.raises(botocore.exceptions.ClientError) as error:
-        call(**arguments)
-    response = error.value.response
-    return response["Error"]["Code"], response["ResponseMetadata"]["HTTPStatusCode"], response["Error"]["Message"]
 
 
 def messages(events):
@@ -273,11 +262,11 @@ def test_groups_are_created_kept_tagged_and_deleted(logs, printed):
     own = f"own/{uuid.uuid4().hex}"
     logs.create_log_group(logGroupName=own, tags={"team": "a"})
     assert refused(logs.create_log_group, logGroupName=own) == (
-        "ResourceAlreadyExistsException",
         400,
+        "ResourceAlreadyExistsException",
         "The specified log group already exists",
     )
-    assert refused(logs.create_log_group, logGroupName=group)[0] == "ResourceAlreadyExistsException"
+    assert refused(logs.create_log_group, logGroupName=group).code == "ResourceAlreadyExistsException"
     assert logs.filter_log_events(logGroupName=own)["events"] == []
     arn = logs.describe_log_groups(logGroupNamePrefix=own)["logGroups"][0]["logGroupArn"]
     logs.tag_resource(resourceArn=arn, tags={"stage": "test"})
@@ -289,11 +278,11 @@ def test_groups_are_created_kept_tagged_and_deleted(logs, printed):
         assert logs.describe_log_groups(logGroupNamePrefix=name)["logGroups"][0]["retentionInDays"] == 7
         logs.delete_retention_policy(logGroupName=name)
         assert "retentionInDays" not in logs.describe_log_groups(logGroupNamePrefix=name)["logGroups"][0]
-    code, status, _ = refused(logs.put_retention_policy, logGroupName=own, retentionInDays=2)
+    status, code, _ = refused(logs.put_retention_policy, logGroupName=own, retentionInDays=2)
     assert (code, status) == ("InvalidParameterException", 400)
     for name in (own, group):
         logs.delete_log_group(logGroupName=name)
-        missing = ("ResourceNotFoundException", 400, "The specified log group does not exist.")
+        missing = (400, "ResourceNotFoundException", "The specified log group does not exist.")
         assert refused(logs.delete_log_group, logGroupName=name) == missing
         assert refused(logs.filter_log_events, logGroupName=name) == missing
         assert refused(logs.get_log_events, logGroupName=name, logStreamName=stream) == missing
@@ -310,24 +299,27 @@ def test_a_deleted_group_comes_back_with_what_is_printed_next(client, logs, prin
 
 def test_missing_streams_and_groups_are_reported(logs, printed):
     group, stream, _ = printed
-    missing = ("ResourceNotFoundException", 400, "The specified log stream does not exist.")
+    missing = (400, "ResourceNotFoundException", "The specified log stream does not exist.")
     assert refused(logs.get_log_events, logGroupName=group, logStreamName="none") == missing
     assert refused(logs.filter_log_events, logGroupName=group, logStreamNames=[stream, "none"]) == missing
     assert logs.filter_log_events(logGroupName=group, logStreamNames=[stream], endTime=1)["events"] == []
-    assert refused(logs.describe_log_streams, logGroupName="none")[0] == "ResourceNotFoundException"
-    assert refused(logs.put_retention_policy, logGroupName="none", retentionInDays=1)[0] == "ResourceNotFoundException"
+    assert refused(logs.describe_log_streams, logGroupName="none").code == "ResourceNotFoundException"
     assert (
-        refused(logs.filter_log_events, logGroupName=group, filterPattern="{ $.a = ")[0] == "InvalidParameterException"
+        refused(logs.put_retention_policy, logGroupName="none", retentionInDays=1).code == "ResourceNotFoundException"
     )
-    assert refused(logs.filter_log_events, logGroupName=group, nextToken="x")[0] == "InvalidParameterException"
-    assert refused(logs.get_log_events, logStreamName="s")[0] == "InvalidParameterException"
+    assert (
+        refused(logs.filter_log_events, logGroupName=group, filterPattern="{ $.a = ").code
+        == "InvalidParameterException"
+    )
+    assert refused(logs.filter_log_events, logGroupName=group, nextToken="x").code == "InvalidParameterException"
+    assert refused(logs.get_log_events, logStreamName="s").code == "InvalidParameterException"
     assert refused(logs.delete_log_stream, logGroupName=group, logStreamName="none") == missing
 
 
 def test_a_deleted_stream_shows_no_events(logs, printed):
     group, stream, _ = printed
     logs.delete_log_stream(logGroupName=group, logStreamName=stream)
-    assert refused(logs.get_log_events, logGroupName=group, logStreamName=stream)[0] == "ResourceNotFoundException"
+    assert refused(logs.get_log_events, logGroupName=group, logStreamName=stream).code == "ResourceNotFoundException"
     assert logs.filter_log_events(logGroupName=group, filterPattern="ERROR")["events"] == []
 
 
@@ -335,9 +327,7 @@ def test_filters_and_queries_find_what_a_function_prints(cluster, client, logs, 
     group, taker, cloudwatch = f"/aws/lambda/{name}", f"{name}-taker", cluster.client(service="cloudwatch")
     create(client, name, {"app.py": APP})
     arn = create(client, taker, {"app.py": TAKER})["FunctionArn"]
-    client.add_permission(
-        FunctionName=taker, StatementId="s", Action="lambda:InvokeFunction", Principal="logs.amazonaws.com"
-    )
+    permit_service(client, taker, "logs")
     logs.create_log_group(logGroupName=group)
     metric = {"metricName": "errors", "metricNamespace": name, "metricValue": "1"}
     logs.put_metric_filter(logGroupName=group, filterName="f", filterPattern="ERROR", metricTransformations=[metric])
@@ -453,7 +443,7 @@ def test_live_tail_shows_what_a_running_function_prints(cluster, client, logs, n
 
 def test_live_tail_wants_a_group_that_is_there(cluster, logs):
     arn = f"arn:aws:logs:{cluster.info['region']}:000000000000:log-group:none"
-    assert refused(logs.start_live_tail, logGroupIdentifiers=[arn])[0] == "ResourceNotFoundException"
+    assert refused(logs.start_live_tail, logGroupIdentifiers=[arn]).code == "ResourceNotFoundException"
 
 
 def test_a_flood_holds_nothing_up_and_its_log_has_an_end(client, logs, name):

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from support.harness import Cluster, create, invoke, until, zipped
+from support.harness import Cluster, create, invoke, invoke_ok, until, zipped
 from support.metrics import lambda_sum
 
 # What functions print, and short lives for those that do nothing.
@@ -207,11 +207,6 @@ def handler(event, context):
 def cluster(tmp_path_factory):
     with Cluster(tmp_path_factory.mktemp("extensions"), extra=[*LOG], options=OPTIONS) as cluster:
         yield cluster
-
-
-@pytest.fixture(scope="module")
-def client(cluster):
-    return cluster.client()
 
 
 class Disturbed(AssertionError):
@@ -639,8 +634,7 @@ def test_a_worker_that_stops_lets_extensions_know(tmp_path, name):
 @pytest.mark.parametrize("sandbox", ["gvisor", "runc"])
 def test_extensions_and_telemetry_work_under_oci_runtimes(cluster, client, name, sandbox):
     deploy(client, name, mode="telemetry", timeout=30, MemorySize=1024, Tags={"hearth:sandbox": sandbox})
-    response, got = invoke(client, name, {"noted": True, "print": "from the function"})
-    assert "FunctionError" not in response, got
+    got = invoke_ok(client, name, {"noted": True, "print": "from the function"})
     assert any(one.get("registered") == 200 for one in got["said"]), got
     until(lambda: "from the function" in str(printed(cluster, name, "EVENT")), "telemetry at the extension")
     until(lambda: any(map(is_shutdown, printed(cluster, name))), "the SHUTDOWN event")

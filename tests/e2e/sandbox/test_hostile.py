@@ -21,6 +21,7 @@ from support.snapstart import SNAP_START, optimized
 sys.path.append(str(ROOT / "tests" / "hostile"))
 import app as attackers  # noqa: E402
 import gvisor  # noqa: E402
+from support.harness import invoke_ok
 
 # What the functions below have at hand; the table of attempts brings its own.
 ATTACKS = """
@@ -136,8 +137,7 @@ def outcomes(kind, client, cluster, hostile):
     target = name
     if kind == "restored":
         target = optimized(client, f"{name}:{client.publish_version(FunctionName=name)['Version']}")
-    response, got = invoke(cluster.client(read_timeout=330), target, facts)
-    assert "FunctionError" not in response, got
+    got = invoke_ok(cluster.client(read_timeout=330), target, facts)
     was_restored, got = got
     assert was_restored == (kind == "restored")
     # Nobody was harmed: neither the attacker's own sandbox, nor the neighbour, nor the worker.

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from support.harness import RUNTIMES, create, invoke, is_frozen, processes, until
+from support.harness import RUNTIMES, create, invoke, invoke_ok, is_frozen, processes, until
 from support.layers import publish
 from support.runtimes import NAMES
 
@@ -42,8 +42,7 @@ def test_processes_of_a_function_do_not_run_its_handler(client, name, start):
     create(client, name, {"app.py": PROCESSES}, Timeout=60, MemorySize=512, **STARTS[start])
     pids = set()
     for runs, method in enumerate(["spawn", "forkserver", "fork"], 1):
-        response, got = invoke(client, name, {"method": method})
-        assert "FunctionError" not in response, got
+        got = invoke_ok(client, name, {"method": method})
         *said, pid, seen = got
         assert (said, seen) == (["done", 0, 9], runs), method
         pids.add(pid)
@@ -77,8 +76,7 @@ def test_path_files_and_customizations_are_read_in_code_and_layers(client, name,
         place[f"{directory}{module}.py"] = f"import early; early.ORDER.append('{module}')\n"
     layer = publish(client, name, layers)["LayerVersionArn"]
     create(client, name, files, Layers=[layer], **STARTS[start])
-    response, got = invoke(client, name, {})
-    assert "FunctionError" not in response, got
+    got = invoke_ok(client, name, {})
     assert got == ["package", "layer", "version", [*customizations, "package", "version", "layer"], True], got
 
 
@@ -109,8 +107,7 @@ def test_files_belong_to_root(cluster, client, name, members):
     create(client, name, {"app.py": OWNERS}, Layers=[layer], **members)
     directories = ["/", "/var/task", "/opt"]
     files = ["/var/task/app.py", "/opt/python/own.py", "/var/runtime/bootstrap.py"]
-    response, got = invoke(client, name, ["/tmp", "/lambda-entrypoint.sh", *directories, *files])
-    assert "FunctionError" not in response, got
+    got = invoke_ok(client, name, ["/tmp", "/lambda-entrypoint.sh", *directories, *files])
     found, user, owner = got
     assert (user, owner) == ("sbx_user1051", "sbx_user1051")
     assert found.pop("/tmp") == ["drwxrwxrwt", 0, "root", 0]

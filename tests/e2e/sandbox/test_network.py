@@ -13,7 +13,7 @@ import uuid
 
 import pytest
 
-from support.harness import Cluster, create, hearth, invoke, processes, until
+from support.harness import Cluster, create, hearth, invoke, invoke_ok, processes, until
 from support.namespaces import inside, linked, run
 from support.network_servers import Greet, Names, serve
 from support.snapstart import SNAP_START, optimized
@@ -138,9 +138,7 @@ def function(world, tmp_path_factory):
             create(client, "f", {"app.py": APP}, Timeout=20)
 
             def call(do, **event):
-                response, got = invoke(client, "f", {"do": do, **event})
-                assert "FunctionError" not in response, got
-                return got
+                return invoke_ok(client, "f", {"do": do, **event})
 
             yield cluster, client, call
 
@@ -248,8 +246,7 @@ def test_a_function_cannot_fill_the_machines_table_of_connections(function, worl
     _, client, _ = function
     # The kernel's work for its packets is its own.
     create(client, "flood", {"app.py": APP}, Timeout=50, MemorySize=1769)
-    response, got = invoke(client, "flood", {"do": "flood"})
-    assert "FunctionError" not in response, got
+    got = invoke_ok(client, "flood", {"do": "flood"})
     assert got.startswith("hello"), "connections are counted apart"
     with inside(world[0]), open("/proc/sys/net/netfilter/nf_conntrack_count") as count:
         # Some are the cluster's own.

@@ -10,7 +10,7 @@ import tempfile
 import pytest
 
 from support.external_servers import JUICEFS, POSTGRES, SECRET, package, postgres
-from support.harness import Cluster, create, invoke, until
+from support.harness import Cluster, create, invoke_ok, until
 from support.namespaces import inside, linked
 
 
@@ -64,9 +64,7 @@ def call(tmp_path_factory):
                     make_bucket()
 
                     def call(**event):
-                        response, got = invoke(client, "f", event)
-                        assert "FunctionError" not in response, got
-                        return got
+                        return invoke_ok(client, "f", event)
 
                     yield call
         finally:

@@ -12,7 +12,7 @@ import subprocess
 
 import pytest
 
-from support.harness import HEARTH, ROOT, RUNTIMES, create, invoke, is_frozen, processes, until
+from support.harness import ROOT, RUNTIMES, create, invoke, invoke_ok, is_frozen, processes, run_hearth, until
 from support.layers import publish
 from support.runtimes import NAMES
 
@@ -249,9 +249,7 @@ def test_a_process_that_waited_becomes_a_function(client, what, name):
     def has_waited():
         new = f"{name}-{next(numbers)}"
         create(client, new, source, runtime=what.runtime)
-        response, got = invoke(client, new, {})
-        assert "FunctionError" not in response, got
-        return got
+        return invoke_ok(client, new, {})
 
     until(has_waited, f"a function of {what.runtime} from a process that waited")
 
@@ -355,8 +353,7 @@ def test_the_sdk_of_node_js_is_there(client, what, name, files):
     if not what.runtime.startswith("nodejs") or what.runtime == "nodejs16.x":
         pytest.skip("not a runtime with version 3 of the SDK")
     create(client, name, files, runtime=what.runtime, Timeout=20, MemorySize=what.memory)
-    response, got = invoke(client, name, {"Bucket": "photos", "Key": "a.png"})
-    assert "FunctionError" not in response, got
+    got = invoke_ok(client, name, {"Bucket": "photos", "Key": "a.png"})
     assert "photos" in got and "/a.png?" in got and "X-Amz-Signature=" in got, got
 
 
@@ -539,10 +536,13 @@ def test_the_logger_of_dotnet_tells_values_and_exceptions(client, name):
 
 
 def install(runtimes_dir, *names, **env):
-    return subprocess.run(
-        [str(HEARTH), "runtime", "install", *names, "--runtimes-dir", str(runtimes_dir)],
-        capture_output=True,
-        text=True,
+    return run_hearth(
+        "runtime",
+        "install",
+        *names,
+        "--runtimes-dir",
+        runtimes_dir,
+        check=False,
         timeout=300,
         env={**os.environ, **env},
     )
@@ -569,7 +569,7 @@ def test_the_list_has_all_runtimes_that_can_be_installed(tmp_path):
 
 def test_a_pack_goes_to_another_machine_as_one_file(tmp_path):
     def hearth(*command):
-        return subprocess.run([str(HEARTH), "runtime", *map(str, command)], capture_output=True, text=True, timeout=300)
+        return run_hearth("runtime", *command, check=False, timeout=300)
 
     file = tmp_path / "pack.tar.gz"
     assert hearth("export", "provided.al2023", file, "--runtimes-dir", RUNTIMES).returncode == 0

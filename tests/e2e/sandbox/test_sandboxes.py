@@ -12,8 +12,8 @@ import subprocess
 import pytest
 
 from support.accounts import accounts, create_account
-from support.harness import HEARTH, Cluster, alive, create, invoke, is_frozen, until
 from support.harness import RUNTIMES as PACKS
+from support.harness import Cluster, alive, create, invoke, is_frozen, run_hearth, until
 
 RUNTIMES = {"runc": "/usr/sbin/runc", "gvisor": f"{PACKS}/gvisor/root/usr/bin/runsc"}
 
@@ -51,11 +51,6 @@ def cluster(tmp_path_factory):
     # Two gateways: each node is a process of its own.
     with Cluster(tmp_path_factory.mktemp("sandboxes"), gateways=2, options=OPTIONS) as cluster:
         yield cluster
-
-
-@pytest.fixture(scope="module")
-def client(cluster):
-    return cluster.client()
 
 
 @pytest.mark.parametrize("driver", RUNTIMES)
@@ -156,10 +151,10 @@ def test_a_clusters_minimum_and_a_reserved_worker(tmp_path):
 
         # A restore without the option keeps the minimum.
         data, backup, restored = tmp_path / "data", tmp_path / "backup.tar", tmp_path / "restored"
-        subprocess.run([HEARTH, "backup", backup, "--data-dir", data], check=True, timeout=60)
+        run_hearth("backup", backup, "--data-dir", data)
         cluster.stop()
         restored.mkdir()
-        subprocess.run([HEARTH, "restore", backup, "--data-dir", restored / "data"], check=True, timeout=60)
+        run_hearth("restore", backup, "--data-dir", restored / "data")
         shutil.copy(data / "master.key", restored / "data")
         cluster = Cluster(restored).start()
         until(lambda: has_own_kernel(cluster.client(), "f"), "gVisor after the restore")

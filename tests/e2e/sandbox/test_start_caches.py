@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from support.harness import RUNTIMES, Cluster, create, invoke, until
+from support.harness import RUNTIMES, Cluster, create, invoke_ok, until
 from support.layers import publish
 from support.runtimes import NAMES
 
@@ -140,11 +140,6 @@ def cluster(tmp_path_factory):
         yield cluster.with_role()
 
 
-@pytest.fixture(scope="module")
-def client(cluster):
-    return cluster.client()
-
-
 def deploy(client, files, runtime, variables=None, **members):
     name = f"start-{next(NUMBERS)}"
     create(client, name, files, runtime, Environment={"Variables": variables or {}}, Timeout=60, **members)
@@ -152,9 +147,7 @@ def deploy(client, files, runtime, variables=None, **members):
 
 
 def call(client, name):
-    response, got = invoke(client, name, {})
-    assert "FunctionError" not in response, got
-    return got
+    return invoke_ok(client, name, {})
 
 
 def has_waiting_sdk_stem(runtime):

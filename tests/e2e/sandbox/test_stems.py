@@ -70,11 +70,6 @@ def cluster(tmp_path_factory, packs):
         yield cluster
 
 
-@pytest.fixture(scope="module")
-def client(cluster):
-    return cluster.client()
-
-
 def descendants(pid):
     parents = {}
     for name in os.listdir("/proc"):

@@ -18,11 +18,11 @@ import subprocess
 import tempfile
 import types
 
-import botocore.exceptions
 import pytest
 
+from support.errors import refused
 from support.external_servers import SECRET, package, postgres
-from support.harness import ROLE, Cluster, active, create, hearth, invoke, processes, until
+from support.harness import ROLE, Cluster, active, create, hearth, invoke, invoke_ok, processes, until
 from support.namespaces import inside, linked, run
 from support.network_servers import Greet, Names, serve
 
@@ -142,19 +142,11 @@ def function(site, name, where, files=None, **members):
 
 
 def call(site, name, do="connect", **event):
-    response, got = invoke(site.client, name, {"do": do, **event})
-    assert "FunctionError" not in response, got
-    return got
+    return invoke_ok(site.client, name, {"do": do, **event})
 
 
 def tcp(port, **peer):
     return [{"IpProtocol": "tcp", "FromPort": port, "ToPort": port, **peer}]
-
-
-def refusal(operation, **members):
-    with pytest.raises(botocore.exceptions.ClientError) as raised:
-        operation(**members)
-    return raised.value.response["Error"]
 
 
 def interfaces(site, group):
@@ -303,8 +295,8 @@ def test_a_used_up_range_is_an_error_until_addresses_are_free_again(site, name):
     first, _ = function(site, name + "first", small), function(site, name + "second", small)
     assert call(site, name + "first", host=HOST, port=7001) == "hello 10.1.0.21"
     assert subnet(site, name)["AvailableIpAddressCount"] == 0
-    assert refusal(site.client.invoke, FunctionName=name + "second")["Code"] == "SubnetIPAddressLimitReachedException"
-    assert refusal(site.ec2.delete_security_group, GroupId=first)["Code"] == "DependencyViolation"
+    assert refused(site.client.invoke, FunctionName=name + "second").code == "SubnetIPAddressLimitReachedException"
+    assert refused(site.ec2.delete_security_group, GroupId=first).code == "DependencyViolation"
     site.client.delete_function(FunctionName=name + "first")
     site.ec2.delete_security_group(GroupId=first)
     # The host still has the MAC address of the first interface for this address, until it hears of the new one.
@@ -332,14 +324,14 @@ def test_wrong_networks_are_rejected(site, name):
         ([red["SubnetId"]], of_blue, "must belong to the same VPC"),
         ([red["SubnetId"], blue["SubnetId"]], of_blue, "required to be in the same VPC"),
     ]:
-        error = refusal(
+        error = refused(
             create,
             client=site.client,
             name=name,
             files={"app.py": APP},
             VpcConfig={"SubnetIds": subnets, "SecurityGroupIds": [group]},
         )
-        assert error["Code"] == "InvalidParameterValueException" and text in error["Message"]
+        assert error.code == "InvalidParameterValueException" and text in error.message
     overlapping = hearth(
         site.cluster,
         "networks",
@@ -369,7 +361,7 @@ def test_wrong_networks_are_rejected(site, name):
         "10.9.0.10-10.9.0.19",
     )
     function(site, name, subnet(site, name))
-    assert "has no network device lan9" in refusal(site.client.invoke, FunctionName=name)["Message"]
+    assert "has no network device lan9" in refused(site.client.invoke, FunctionName=name).message
 
 
 def test_a_stack_has_security_groups_and_leaves_none(site, name):
@@ -433,7 +425,7 @@ def test_a_stack_has_security_groups_and_leaves_none(site, name):
     assert shown["IpPermissions"][0]["UserIdGroupPairs"][0]["Description"] == "7002"
     stacks.delete_stack(StackName=name)
     ended("DELETE_COMPLETE")
-    assert refusal(site.ec2.describe_security_groups, GroupIds=[group])["Code"] == "InvalidGroup.NotFound"
+    assert refused(site.ec2.describe_security_groups, GroupIds=[group]).code == "InvalidGroup.NotFound"
 
 
 def test_killed_workers_give_their_addresses_back(site, name):

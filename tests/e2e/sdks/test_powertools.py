@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from support.harness import create, invoke, until
+from support.harness import create, invoke_ok, until
 from support.sdks import BUILD_SECONDS, PROGRAM_SECONDS, SOURCES, needed, run
 
 POWERTOOLS = "aws-lambda-powertools==3.42.1"
@@ -71,8 +71,7 @@ def test_metrics_and_logs_are_read_again(cluster, client, name, tmp_path, instal
     )
     begun = int(time.time()) - 60
     for price in PRICES:
-        response, got = invoke(client, name, {"price": price})
-        assert "FunctionError" not in response, got
+        invoke_ok(client, name, {"price": price})
 
     def aws(*words):
         return json.loads(run([sys.executable, "-m", "awscli", *map(str, words)], PROGRAM_SECONDS, env=cluster.env()))

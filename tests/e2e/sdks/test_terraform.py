@@ -9,7 +9,7 @@ import urllib.request
 
 import pytest
 
-from support.harness import ROOT, Cluster, invoke, until, zipped
+from support.harness import ROOT, Cluster, invoke, log_messages, until, zipped
 from support.stand_in import StandIn
 
 EXAMPLE = ROOT / "examples" / "terraform"
@@ -107,12 +107,7 @@ def opened(url):
 
 
 def messages(cluster, group, pattern):
-    return [
-        event["message"]
-        for event in cluster.client(service="logs").filter_log_events(logGroupName=group, filterPattern=pattern)[
-            "events"
-        ]
-    ]
+    return log_messages(cluster.client(service="logs"), group, filterPattern=pattern)
 
 
 def left(cluster, name):

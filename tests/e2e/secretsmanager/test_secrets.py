@@ -6,9 +6,10 @@ import uuid
 
 import pytest
 
-from support.access import ACCOUNT, allow, as_somebody, document, refused, trust
 from support.at_rest import holders
-from support.harness import ROOT, active, until, zipped
+from support.errors import refused
+from support.harness import ROOT, active, permit_service, until, zipped
+from support.principals import ACCOUNT, allow, as_somebody, policy, trust
 
 MISSING = "Secrets Manager can't find the specified secret."
 
@@ -65,11 +66,11 @@ def test_the_life_of_a_secret(secrets, unique):
 
     secrets.delete_secret(SecretId=unique, RecoveryWindowInDays=7)
     marked = "You can't perform this operation on the secret because it was marked for deletion."
-    assert refused(secrets.get_secret_value, SecretId=unique) == ("InvalidRequestException", marked, 400)
+    assert refused(secrets.get_secret_value, SecretId=unique) == (400, "InvalidRequestException", marked)
     secrets.restore_secret(SecretId=unique)
     secrets.tag_resource(SecretId=unique, Tags=[{"Key": "k", "Value": "w"}])
     secrets.delete_secret(SecretId=unique, ForceDeleteWithoutRecovery=True)
-    assert refused(secrets.describe_secret, SecretId=unique) == ("ResourceNotFoundException", MISSING, 400)
+    assert refused(secrets.describe_secret, SecretId=unique) == (400, "ResourceNotFoundException", MISSING)
     assert secrets.create_secret(Name=unique, SecretString="two")["ARN"] != made["ARN"]
 
 
@@ -99,12 +100,12 @@ def test_a_policy_for_one_secret_opens_no_other(cluster, secrets, unique):
     iam.create_user(UserName=name)
     key = iam.create_access_key(UserName=name)["AccessKey"]
     statements = [allow("secretsmanager:GetSecretValue", mine["ARN"]), allow("secretsmanager:BatchGetSecretValue")]
-    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document(*statements))
+    iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=policy(*statements))
     user = as_somebody(cluster, "secretsmanager", key)
     until(lambda: user.get_secret_value(SecretId=mine["ARN"]), "the policy is known")
     assert user.get_secret_value(SecretId=mine["Name"])["SecretString"] == "mine", "the name stands for the ARN"
     for secret in (other["ARN"], other["Name"]):
-        assert refused(user.get_secret_value, SecretId=secret)[0] == "AccessDeniedException"
+        assert refused(user.get_secret_value, SecretId=secret).code == "AccessDeniedException"
     for wanted in ({"SecretIdList": [mine["Name"], other["Name"]]}, {"Filters": [{"Key": "name", "Values": [unique]}]}):
         batch = user.batch_get_secret_value(**wanted)
         assert [value["SecretString"] for value in batch["SecretValues"]] == ["mine"]
@@ -124,7 +125,7 @@ def test_a_function_rotates_a_secret(cluster, client, secrets, unique, name):
     made = secrets.create_secret(Name=unique, SecretString="old")
     role = iam.create_role(RoleName=name, AssumeRolePolicyDocument=trust({"Service": "lambda.amazonaws.com"}))["Role"]
     statements = [allow("secretsmanager:*", made["ARN"]), allow("secretsmanager:GetRandomPassword")]
-    iam.put_role_policy(RoleName=name, PolicyName="p", PolicyDocument=document(*statements))
+    iam.put_role_policy(RoleName=name, PolicyName="p", PolicyDocument=policy(*statements))
     function = client.create_function(
         FunctionName=name,
         Runtime="python3.11",
@@ -141,10 +142,8 @@ def test_a_function_rotates_a_secret(cluster, client, secrets, unique, name):
         "Secrets Manager cannot invoke the specified Lambda function. Ensure that the function policy grants access to the "
         "principal secretsmanager.amazonaws.com."
     )
-    assert refused(secrets.rotate_secret, **request) == ("AccessDeniedException", text, 400)
-    client.add_permission(
-        FunctionName=name, StatementId="s", Action="lambda:InvokeFunction", Principal="secretsmanager.amazonaws.com"
-    )
+    assert refused(secrets.rotate_secret, **request) == (400, "AccessDeniedException", text)
+    permit_service(client, name, "secretsmanager")
 
     version = until(lambda: secrets.rotate_secret(**request), "the permission is known")["VersionId"]
     described = until(lambda: rotated(secrets, unique), "the secret is rotated")
@@ -170,11 +169,11 @@ def test_a_key_of_kms_encrypts_and_signs_for_its_grantees(cluster):
     kms.rotate_key_on_demand(KeyId=key["KeyId"])
     wanted = {"CiphertextBlob": made["CiphertextBlob"], "EncryptionContext": context}
     assert kms.decrypt(**wanted)["Plaintext"] == made["Plaintext"]
-    assert refused(kms.decrypt, CiphertextBlob=made["CiphertextBlob"]) == ("InvalidCiphertextException", "", 400)
+    assert refused(kms.decrypt, CiphertextBlob=made["CiphertextBlob"]) == (400, "InvalidCiphertextException", "")
 
     user = iam.create_user(UserName=name)["User"]
     limited = as_somebody(cluster, "kms", iam.create_access_key(UserName=name)["AccessKey"])
-    until(lambda: refused(limited.decrypt, **wanted)[0] == "AccessDeniedException", "the user is known")
+    until(lambda: refused(limited.decrypt, **wanted).code == "AccessDeniedException", "the user is known")
     kms.create_grant(KeyId=key["KeyId"], GranteePrincipal=user["Arn"], Operations=["Decrypt"])
     assert limited.decrypt(**wanted)["Plaintext"] == made["Plaintext"]
 

@@ -10,6 +10,7 @@ from botocore.httpsession import URLLib3Session
 
 from support.harness import Cluster, create, until
 from support.principals import allow, create_role, error_of
+from support.resources import receive
 
 APP = """
 def handler(event, context):
@@ -27,19 +28,10 @@ def cluster(tmp_path_factory):
         yield cluster
 
 
-TRUST = {
-    "Version": "2012-10-17",
-    "Statement": [{"Effect": "Allow", "Principal": {"Service": "lambda.amazonaws.com"}, "Action": "sts:AssumeRole"}],
-}
-POLICY = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "sqs:*", "Resource": "*"}]}
-
-
 @pytest.fixture(scope="module")
 def functions(cluster):
     """The client of functions, whose role may use queues."""
-    iam = cluster.client(service="iam")
-    iam.create_role(RoleName="demo", AssumeRolePolicyDocument=json.dumps(TRUST))
-    iam.put_role_policy(RoleName="demo", PolicyName="queues", PolicyDocument=json.dumps(POLICY))
+    create_role(cluster, "lambda", allow("sqs:*"), name="demo")
     return cluster.client()
 
 
@@ -58,9 +50,7 @@ def take(sqs, url, count):
     bodies = []
 
     def all_of_them():
-        for message in sqs.receive_message(QueueUrl=url, MaxNumberOfMessages=10, WaitTimeSeconds=2).get("Messages", []):
-            bodies.append(message["Body"])
-            sqs.delete_message(QueueUrl=url, ReceiptHandle=message["ReceiptHandle"])
+        bodies.extend(receive(sqs, url))
         return len(bodies) >= count
 
     until(all_of_them, f"{count} messages")

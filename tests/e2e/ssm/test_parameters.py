@@ -5,9 +5,9 @@ import subprocess
 import uuid
 
 import boto3
-import botocore.exceptions
 import pytest
 
+from support.errors import refused
 from support.harness import ROOT, Cluster
 
 ARN = "arn:aws:ssm:us-east-1:000000000000:parameter"
@@ -29,13 +29,6 @@ def path(ssm):
             ssm.delete_parameters(Names=[parameter["Name"] for parameter in page["Parameters"]])
 
 
-def refused(call, **arguments):
-    with pytest.raises(botocore.exceptions.ClientError) as error:
-        call(**arguments)
-    response = error.value.response
-    return response["Error"]["Code"], response["ResponseMetadata"]["HTTPStatusCode"], response["Error"]["Message"]
-
-
 def value(ssm, name):
     return ssm.get_parameter(Name=name, WithDecryption=True)["Parameter"]["Value"]
 
@@ -55,11 +48,11 @@ def test_a_parameter_has_the_responses_of_aws(ssm, path):
         "DataType": "text",
     }
     assert refused(ssm.put_parameter, Name=name, Value="x", Type="String") == (
-        "ParameterAlreadyExists",
         400,
+        "ParameterAlreadyExists",
         "The parameter already exists. To overwrite this value, set the overwrite option in the request to true.",
     )
-    assert refused(ssm.get_parameter, Name=f"{path}/none") == ("ParameterNotFound", 400, "")
+    assert refused(ssm.get_parameter, Name=f"{path}/none") == (400, "ParameterNotFound", "")
     with pytest.raises(ssm.exceptions.ParameterNotFound):
         ssm.delete_parameter(Name=f"{path}/none")
 
@@ -84,7 +77,7 @@ def test_versions_and_labels(ssm, path):
     pages = ssm.get_paginator("get_parameter_history").paginate(Name=name, PaginationConfig={"PageSize": 2})
     history = [(entry["Value"], entry["Labels"]) for page in pages for entry in page["Parameters"]]
     assert history == [("v1", []), ("v2", ["live"]), ("v3", [])]
-    assert refused(ssm.get_parameter, Name=f"{name}:7")[0] == "ParameterVersionNotFound"
+    assert refused(ssm.get_parameter, Name=f"{name}:7").code == "ParameterVersionNotFound"
 
 
 def test_paths_are_read_page_by_page(ssm, path):
@@ -141,7 +134,7 @@ def test_policies_name_parameters_and_paths(cluster, ssm, path):
         (limited.get_parameters_by_path, {"Path": path}, "GetParametersByPath", f"{ARN}{path}"),
         (limited.describe_parameters, {}, "DescribeParameters", "*"),
     ]:
-        code, _, text = refused(call, **arguments)
+        _, code, text = refused(call, **arguments)
         assert code == "AccessDeniedException"
         assert f"is not authorized to perform: ssm:{action} on resource: {resource} because" in text
 

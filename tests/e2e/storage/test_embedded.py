@@ -25,11 +25,6 @@ def cluster(tmp_path_factory):
         yield cluster
 
 
-@pytest.fixture(scope="module")
-def s3(cluster):
-    return cluster.client(service="s3")
-
-
 def code(call, **members):
     """The error of a call: its code and the status."""
     with pytest.raises(ClientError) as caught:

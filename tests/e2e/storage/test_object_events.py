@@ -7,7 +7,7 @@ import urllib.request
 import pytest
 from botocore.exceptions import ClientError
 
-from support.harness import Cluster, create, until
+from support.harness import Cluster, create, permit_service, until
 from support.object_events import APP, configure
 
 
@@ -38,13 +38,7 @@ def test_a_function_gets_the_events_of_its_prefix(cluster, s3):
         "InvalidArgument",
         "Unable to validate the following destination configurations",
     )
-    functions.add_permission(
-        FunctionName="resize",
-        StatementId="s3",
-        Action="lambda:InvokeFunction",
-        Principal="s3.amazonaws.com",
-        SourceArn="arn:aws:s3:::incoming",
-    )
+    permit_service(functions, "resize", "s3", SourceArn="arn:aws:s3:::incoming")
     configure(s3, "incoming", "LambdaFunction", arn, events, prefix="new/")
     kept = s3.get_bucket_notification_configuration(Bucket="incoming")["LambdaFunctionConfigurations"]
     assert (kept[0]["Id"], kept[0]["Events"]) == ("one", events)

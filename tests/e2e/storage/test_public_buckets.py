@@ -16,11 +16,6 @@ from support.principals import ACCOUNT, Principal, allow, create_user, deny, err
 PAGE = "https://app.example.com"
 
 
-@pytest.fixture(scope="module")
-def s3(cluster):
-    return cluster.client(service="s3")
-
-
 @pytest.fixture
 def bucket(s3, name):
     s3.create_bucket(Bucket=name)

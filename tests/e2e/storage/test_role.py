@@ -8,7 +8,6 @@ import json
 import os
 import signal
 import ssl
-import subprocess
 import threading
 import time
 import urllib.request
@@ -16,7 +15,8 @@ import urllib.request
 import pytest
 from botocore.exceptions import ClientError
 
-from support.harness import HEARTH, create, hearth, invoke, until
+from support.harness import create, hearth, invoke, run_hearth, until
+from support.resources import create_table
 from support.storage_role import RoleCluster
 
 SERVICES = ("s3", "dynamodb", "kinesis")
@@ -50,28 +50,15 @@ def create_all(cluster, name):
     kinesis.create_stream(StreamName=name, ShardCount=1)
 
 
-def create_table(db, name):
-    db.create_table(
-        TableName=name,
-        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-        AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
-        BillingMode="PAY_PER_REQUEST",
-    )
-
-
 def records(kinesis, name):
     start = {"StreamName": name, "ShardId": "shardId-000000000000", "ShardIteratorType": "TRIM_HORIZON"}
     page = kinesis.get_records(ShardIterator=kinesis.get_shard_iterator(**start)["ShardIterator"])
     return [record["Data"] for record in page["Records"]]
 
 
-def run(*words):
-    return subprocess.run([HEARTH, *map(str, words)], capture_output=True, text=True, timeout=120)
-
-
 def failure(*words):
     """The one line of a command that must fail."""
-    done = run(*words)
+    done = run_hearth(*words, check=False)
     assert done.returncode == 1 and done.stderr.count("\n") == 1, done
     return done.stderr
 
@@ -84,9 +71,9 @@ def certificate(cluster, role, ca=None):
     data = cluster.data
     cluster_id, out = json.loads((data / "cluster.json").read_text())["cluster_id"], cluster.data_dir / f"as-{role}"
     if ca:
-        assert run("ca", "init", "--dir", ca, "--cluster-id", cluster_id).returncode == 0
+        run_hearth("ca", "init", "--dir", ca, "--cluster-id", cluster_id)
     words = ["--ca", ca or data / "ca", "--cluster-id", cluster_id, "--role", role, "--id", 77, "--out", out]
-    assert run("ca", "issue", *words).returncode == 0
+    run_hearth("ca", "issue", *words)
     return out
 
 
@@ -220,7 +207,7 @@ def test_a_backup_under_writes_has_one_instant_of_each_service(cluster, tmp_path
     for name, before in acknowledged.items():
         assert (tmp_path / name).stat().st_mode & 0o777 == 0o600
         restored = tmp_path / f"{name}-restored"
-        assert run("storage", "restore", tmp_path / name, "--data-dir", restored).returncode == 0
+        run_hearth("storage", "restore", tmp_path / name, "--data-dir", restored)
         cluster.storage.stop()
         cluster.storage.start(data_dir=str(restored))
         numbers = sorted(int(s3.get_object(Bucket="bank", Key=key)["Body"].read()) for key in keys)
@@ -251,7 +238,7 @@ def test_objects_that_are_deleted_during_a_backup_are_in_it(cluster, tmp_path):
         assert "another backup is running" in hearth(cluster, "storage", "backup", *words, check=False).stderr
         (tmp_path / "backup").write_bytes(response.read())
     assert set(objects.iterdir()) == before and not (cluster.storage.data_dir / "snapshot").exists()
-    assert run("storage", "restore", tmp_path / "backup", "--data-dir", tmp_path / "new").returncode == 0
+    run_hearth("storage", "restore", tmp_path / "backup", "--data-dir", tmp_path / "new")
     assert len(doomed) == 6 and doomed <= set(os.listdir(tmp_path / "new/data/s3/objects"))
 
 
@@ -276,7 +263,7 @@ def test_a_restore_rejects_bad_input_and_leaves_nothing(cluster, tmp_path):
         assert "restore` again" in cluster.storage.refusal(data_dir=str(target))
     finally:
         cluster.storage.process = running
-    assert run("storage", "restore", file, "--data-dir", target).returncode == 0
+    run_hearth("storage", "restore", file, "--data-dir", target)
 
 
 @slow

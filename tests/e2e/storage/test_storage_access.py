@@ -13,6 +13,7 @@ import botocore.config
 import pytest
 from botocore.exceptions import ClientError
 
+from support.errors import refused
 from support.harness import Cluster, alive, create, until, zipped
 from support.principals import error_of
 from support.storage_role import RoleCluster
@@ -57,14 +58,8 @@ def user(cluster, name, *statements):
     )
 
 
-def error(call, **members):
-    with pytest.raises(ClientError) as caught:
-        call(**members)
-    return caught.value.response["Error"]["Code"]
-
-
 def denied(call, **members):
-    assert error(call, **members).startswith("AccessDenied")
+    assert refused(call, **members).code.startswith("AccessDenied")
 
 
 def send(method, url, headers=(), body=b""):
@@ -343,7 +338,7 @@ def test_an_iterator_belongs_to_its_stream(cluster):
         get(ShardIterator=get(ShardIterator=mine)["NextShardIterator"])
         denied(get, ShardIterator=other)
         for forged in (other.split("~")[0], other.split("~")[0] + "~" + mine.split("~")[1]):
-            assert error(get, ShardIterator=forged) == "ExpiredIteratorException"
+            assert refused(get, ShardIterator=forged).code == "ExpiredIteratorException"
     list_shards = client("kinesis").list_shards
     assert list_shards(NextToken=list_shards(StreamName="mine", MaxResults=1)["NextToken"])["Shards"]
     denied(list_shards, NextToken=root.list_shards(StreamName="other", MaxResults=1)["NextToken"])
@@ -420,12 +415,12 @@ def test_a_customer_managed_key_controls_the_access_to_the_data(cluster):
     assert db.describe_table(TableName="keyed")["Table"]["SSEDescription"]["KMSMasterKeyArn"] == key
     table(cluster, "managed", SSESpecification={"Enabled": True})
     assert (
-        error(db.update_table, TableName="managed", SSESpecification={"Enabled": True, "KMSMasterKeyId": key})
+        refused(db.update_table, TableName="managed", SSESpecification={"Enabled": True, "KMSMasterKeyId": key}).code
         == "ValidationException"
     )
     kinesis.create_stream(StreamName="keyed", ShardCount=1)
     assert (
-        error(kinesis.start_stream_encryption, StreamName="keyed", EncryptionType="KMS", KeyId="alias/none")
+        refused(kinesis.start_stream_encryption, StreamName="keyed", EncryptionType="KMS", KeyId="alias/none").code
         == "KMSNotFoundException"
     )
     kinesis.start_stream_encryption(StreamName="keyed", EncryptionType="KMS", KeyId="alias/keyed")
@@ -489,8 +484,10 @@ def test_a_key_cannot_be_bypassed_by_lambda_or_by_ending_the_encryption(cluster)
     cluster.client(service="kinesis").create_stream(StreamName="still-keyed", ShardCount=1)
     cluster.client(service="kinesis").start_stream_encryption(**encryption)
     client = user(cluster, "keyless-publisher", allow(["kinesis:*", "lambda:*", "s3:*"]))
-    assert error(client("lambda").publish_layer_version, LayerName="keyed", Content=code) == "AccessDeniedException"
-    assert error(client("kinesis").stop_stream_encryption, **encryption) == "KMSAccessDeniedException"
+    assert (
+        refused(client("lambda").publish_layer_version, LayerName="keyed", Content=code).code == "AccessDeniedException"
+    )
+    assert refused(client("kinesis").stop_stream_encryption, **encryption).code == "KMSAccessDeniedException"
     cluster.client().publish_layer_version(LayerName="keyed", Content=code)
 
 
@@ -505,8 +502,10 @@ def test_no_expression_and_no_crash_of_the_storage_ends_the_cluster(cluster):
         "id=:v OR " * 400 + "id = :v",
         "a." * 2000 + "a = :v",
     ):
-        assert error(db.scan, FilterExpression=text, **scan) == "ValidationException"
-        assert error(db.execute_statement, Statement="SELECT * FROM limits WHERE " + text) == "ValidationException"
+        assert refused(db.scan, FilterExpression=text, **scan).code == "ValidationException"
+        assert (
+            refused(db.execute_statement, Statement="SELECT * FROM limits WHERE " + text).code == "ValidationException"
+        )
     assert db.scan(FilterExpression="(" * 140 + "id = :v" + " OR id = :v)" * 140, **scan)["Count"] == 1
     assert cluster.storage_pid() == pid
     if isinstance(cluster, RoleCluster):
