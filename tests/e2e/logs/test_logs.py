@@ -10,7 +10,6 @@ import time
 import urllib.parse
 import uuid
 
-import boto3
 import botocore.auth
 import botocore.awsrequest
 import botocore.credentials
@@ -19,6 +18,7 @@ import pytest
 
 from support.errors import refused
 from support.harness import ROOT, Cluster, create, invoke, permit_service, until
+from support.principals import as_somebody
 
 APP = """
 import sys
@@ -506,14 +506,7 @@ def test_policies_decide_who_reads(cluster, logs, printed):
     user = f"u-{uuid.uuid4().hex[:8]}"
     iam.create_user(UserName=user)
     key = iam.create_access_key(UserName=user)["AccessKey"]
-    own = boto3.client(
-        "logs",
-        endpoint_url=cluster.info["endpoint"],
-        region_name=cluster.info["region"],
-        aws_access_key_id=key["AccessKeyId"],
-        aws_secret_access_key=key["SecretAccessKey"],
-        config=botocore.config.Config(retries={"max_attempts": 0}),
-    )
+    own = as_somebody(cluster, "logs", key)
 
     def code():
         try:
