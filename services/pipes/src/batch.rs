@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use hearth_core::Arn;
 use hearth_core::ids::timestamp;
 use hearth_core::limits::SYNC_REQUEST_MAX_BYTES;
+use hearth_kit::consumer::DeliveryOutcome;
 use hearth_kit::{CallError, Context, Target, TargetMessage};
 use hearth_lambda::mapping::Pipe;
 use hearth_lambda::mapping::delivery::{RecordOutcomes, SourceBatch};
@@ -35,9 +36,11 @@ pub async fn pass(
         at: timestamp(now),
     };
     let passed = carry(cx, &variables, batch).await;
-    if let Err(failure) = &passed {
-        // Harmless: the reader logs the same failure, and the pipe must continue.
-        drop(log(cx, &variables, failure).await);
+    if let Err(failure) = &passed
+        && let Err(error) = log(cx, &variables, failure).await
+    {
+        let reporter = cx.reporter("pipes/logs", pipe.name());
+        reporter.outcome(&DeliveryOutcome::dropped(error));
     }
     passed
 }
@@ -132,5 +135,8 @@ async fn log(
     let line = message.to_string();
     let mut message = TargetMessage::new(&line);
     message.key = Some(variables.pipe.name());
-    Target::new(group).send(cx, message).await
+    // The caller who chose the group was authorized then.
+    let actions = &["logs:CreateLogStream", "logs:PutLogEvents"];
+    let service = cx.service_linked(crate::PRINCIPAL, actions, &crate::pipes::log_streams(group));
+    Target::new(group).send(&service, message).await
 }

@@ -72,18 +72,31 @@ macro_rules! changed {
     }};
 }
 
-fn log(sent: PipeLogConfigurationParameters) -> Result<PipeLogSettings, Error> {
+/// Checks the log configuration. The service writes the log, so the caller must be allowed to write
+/// to the group, or to set up a log delivery as on AWS.
+fn log(cx: &Context, sent: PipeLogConfigurationParameters) -> Result<PipeLogSettings, Error> {
     if sent.s3_log_destination.is_some() || sent.firehose_log_destination.is_some() {
         return Err(invalid(
             "Hearth supports only a log group as the log destination of a pipe.",
         ));
     }
     let group = sent.cloudwatch_logs_log_destination;
+    if let Some(group) = &group {
+        let allowed = cx
+            .permissions
+            .check("logs:PutLogEvents", &log_streams(&group.log_group_arn));
+        allowed.or_else(|_| cx.permissions.check("logs:CreateLogDelivery", "*"))?;
+    }
     Ok(PipeLogSettings {
         group: group.map(|group| group.log_group_arn),
         level: Some(sent.level),
         data: sent.include_execution_data,
     })
+}
+
+/// Returns the ARN pattern of all streams in a log group.
+pub(crate) fn log_streams(group_arn: &str) -> String {
+    format!("{}:*", group_arn.trim_end_matches(":*"))
 }
 
 /// Checks the settings, and returns the pipe.
@@ -125,7 +138,10 @@ pub(crate) async fn create_pipe(
         enrichment_parameters: input.enrichment_parameters,
         target: input.target,
         target_parameters: input.target_parameters,
-        log: input.log_configuration.map(log).transpose()?,
+        log: input
+            .log_configuration
+            .map(|sent| log(cx, sent))
+            .transpose()?,
         kms_key: input.kms_key_identifier,
     };
     let runs = is_running(input.desired_state.as_deref());
@@ -167,7 +183,10 @@ async fn update(
 ) -> Result<UpdatePipeResponse, Error> {
     let name = input.name;
     let role = input.role_arn;
-    let log = input.log_configuration.map(log).transpose()?;
+    let log = input
+        .log_configuration
+        .map(|sent| log(cx, sent))
+        .transpose()?;
     let changed = cx.update(&name, |found: &mut StoredDocument<Pipe>| {
         let before = &found.value;
         let mut settings = PipeSettings::from_pipe(before)?;

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from support.harness import Cluster, create, until
+from support.harness import Cluster, create, log_messages, until
 from support.principals import allow, create_role
 from support.resources import create_queue, create_table, receive
 
@@ -123,3 +123,24 @@ def test_a_batch_with_many_values_reaches_the_target(cluster):
 
     until(has_all, "the target has a message for each item")
     assert got == {str(key): numbers for key in range(100)}
+
+
+def test_a_failure_is_written_to_the_log_group_of_the_pipe(cluster):
+    logs = cluster.client(service="logs")
+    logs.create_log_group(logGroupName="/pipes/failing")
+    group = logs.describe_log_groups(logGroupNamePrefix="/pipes/failing")["logGroups"][0]["arn"]
+    sqs, source, source_arn = queue(cluster, "failing")
+    _, target, target_arn = queue(cluster, "failing-target")
+    pipes = cluster.client(service="pipes")
+    pipes.create_pipe(
+        Name="failing",
+        Source=source_arn,
+        Target=target_arn,
+        RoleArn=create_role(cluster, "pipes", allow("sqs:*")),
+        LogConfiguration={"Level": "ERROR", "CloudwatchLogsLogDestination": {"LogGroupArn": group}},
+    )
+    sqs.delete_queue(QueueUrl=target)
+    sqs.send_message(QueueUrl=source, MessageBody="a")
+    line = json.loads(until(lambda: log_messages(logs, "/pipes/failing"), "a line in the pipe's log")[0])
+    assert line["messageType"] == "ExecutionFailed" and "QueueDoesNotExist" in line["error"]["message"]
+    pipes.delete_pipe(Name="failing")

@@ -188,7 +188,7 @@ impl EventReceiver {
             trace_id: &sent.trace_id,
             records: &sent.batch,
         };
-        let what = "a pipe cannot pass events on, and they come again";
+        let what = "the target or the enrichment of a pipe failed, so its events are retried";
         match support.pass(batch).await {
             PipeBatchOutcome::Done(outcomes) => {
                 let count = outcomes.retried(sent.batch.records.len()).count();
