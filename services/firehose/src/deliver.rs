@@ -98,7 +98,8 @@ async fn flush(cx: &Context, attempt: &DeliveryAttempt) -> Result<DeliveryOutcom
         Err(error) => return Ok(DeliveryOutcome::unreadable(&error)),
     };
     let Some(found) = found.filter(|found| found.value.id == id) else {
-        return Ok(DeliveryOutcome::Done);
+        // The deletion of the stream has reported its records.
+        return Ok(DeliveryOutcome::Filtered);
     };
     let destination = found.value.read();
     let destination = destination.map_err(|error| error.message().to_owned())?;

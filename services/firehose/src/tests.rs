@@ -134,6 +134,21 @@ fn records_of_an_interval_become_one_object() {
 }
 
 #[test]
+fn the_buffered_records_of_a_deleted_stream_count_as_dropped() {
+    let world = TestEnv::new();
+    world.create(json!({})).unwrap();
+    world.put(&["one", "two"]);
+    world.put(&["three"]);
+    world
+        .call("DeleteDeliveryStream", json!({"DeliveryStreamName": "s"}))
+        .unwrap();
+    assert_eq!(world.after(120), []);
+    let metrics = world.cx.part::<hearth_kit::consumer::ConsumerMetrics>();
+    assert_eq!(metrics.count("firehose", "dropped"), 2);
+    assert_eq!(metrics.count("firehose", "delivered"), 0);
+}
+
+#[test]
 fn many_small_requests_have_one_delivery() {
     let world = TestEnv::new();
     world.create(json!({})).unwrap();
