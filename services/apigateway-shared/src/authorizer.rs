@@ -111,15 +111,17 @@ impl AuthorizerResult {
     }
 }
 
-/// Parses a policy by IAM's rules, except that it may have no statements and may repeat their ids.
+/// Parses a policy by IAM's rules, but accepts what generators of policies produce: no statements,
+/// repeated ids, an empty list of resources, and the principal `*`.
 fn parse_policy(document: &Value) -> Option<Decision> {
     let mut document = document.clone();
     if let Some(Value::Array(statements)) = document.get_mut("Statement") {
+        statements.retain(|statement| statement["Resource"] != json!([]));
         if statements.is_empty() {
             return Some(Decision::Fixed(PolicyResult::Nothing));
         }
         for statement in statements.iter_mut().filter_map(Value::as_object_mut) {
-            statement.remove("Sid");
+            statement.retain(|name, value| name != "Sid" && (name != "Principal" || value != "*"));
         }
     }
     // The caller rejects the request if the policy is invalid.
@@ -250,7 +252,12 @@ mod tests {
             json!({"Sid": "a", "Effect": effect, "Action": "execute-api:Invoke", "Resource": arn})
         };
         let no_resource = json!({"Effect": "Allow", "Action": "execute-api:Invoke"});
+        let no_route = json!({"Effect": "Deny", "Action": "execute-api:Invoke", "Resource": []});
+        let mut for_all = one("Allow", "GET");
+        for_all["Principal"] = "*".into();
         for (statements, expected) in [
+            (vec![for_all, no_route.clone()], Ok(PolicyResult::Allow)),
+            (vec![no_route], Ok(PolicyResult::Nothing)),
             (vec![one("Allow", "GET")], Ok(PolicyResult::Allow)),
             (vec![one("Allow", "POST")], Ok(PolicyResult::Nothing)),
             (
