@@ -39,7 +39,7 @@ enum Source {
 
 /// The outcome that a scenario's configuration gives each message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Expected {
+enum ExpectedOutcome {
     Delivered,
     Filtered,
     DeadLettered,
@@ -48,7 +48,7 @@ enum Expected {
 
 /// The fake targets of a scenario.
 struct Targets {
-    expected: Expected,
+    expected: ExpectedOutcome,
     /// The number of messages that the target and the dead-letter queue have.
     received: Mutex<[u64; 2]>,
 }
@@ -65,7 +65,10 @@ impl Targets {
         let is_dead_letter = input["QueueUrl"]
             .as_str()
             .is_some_and(|url| url.ends_with("/dlq"));
-        let rejects = matches!(self.expected, Expected::DeadLettered | Expected::Dropped);
+        let rejects = matches!(
+            self.expected,
+            ExpectedOutcome::DeadLettered | ExpectedOutcome::Dropped
+        );
         if rejects && !is_dead_letter {
             return Err(Error::access_denied("The target rejects the message."));
         }
@@ -77,9 +80,9 @@ impl Targets {
     fn transform(&self, event: &str) -> Value {
         assert!(event.len() <= 6 << 20, "Lambda rejects this request");
         let result = match self.expected {
-            Expected::Delivered => "Ok",
-            Expected::Filtered => "Dropped",
-            Expected::DeadLettered | Expected::Dropped => "ProcessingFailed",
+            ExpectedOutcome::Delivered => "Ok",
+            ExpectedOutcome::Filtered => "Dropped",
+            ExpectedOutcome::DeadLettered | ExpectedOutcome::Dropped => "ProcessingFailed",
         };
         let mut event: Value = serde_json::from_str(event).unwrap();
         for record in event["records"].as_array_mut().unwrap() {
@@ -109,7 +112,7 @@ struct Scenario {
 }
 
 impl Scenario {
-    fn new(source: Source, target: &'static str, expected: Expected) -> Self {
+    fn new(source: Source, target: &'static str, expected: ExpectedOutcome) -> Self {
         let received = Mutex::default();
         let targets: &'static Targets = Box::leak(Box::new(Targets { expected, received }));
         let (service, consumer) = match source {
@@ -173,7 +176,7 @@ impl Scenario {
 
     /// Returns the pattern that matches all payloads, or none if they are to be filtered.
     fn pattern(&self) -> Value {
-        let is_filtered = self.targets.expected == Expected::Filtered;
+        let is_filtered = self.targets.expected == ExpectedOutcome::Filtered;
         json!({"id": [7 + u8::from(is_filtered)]})
     }
 
@@ -181,7 +184,7 @@ impl Scenario {
     fn with_target(&self, mut target: Value) -> Value {
         target["Arn"] = self.target.into();
         target["RoleArn"] = ROLE.into();
-        if self.targets.expected == Expected::DeadLettered {
+        if self.targets.expected == ExpectedOutcome::DeadLettered {
             target["DeadLetterConfig"] = json!({"Arn": DEAD_LETTERS});
         }
         target
@@ -194,7 +197,7 @@ impl Scenario {
         if self.target == FIREHOSE {
             attributes["SubscriptionRoleArn"] = ROLE.into();
         }
-        if self.targets.expected == Expected::DeadLettered {
+        if self.targets.expected == ExpectedOutcome::DeadLettered {
             let policy = json!({"deadLetterTargetArn": DEAD_LETTERS});
             attributes["RedrivePolicy"] = policy.to_string().into();
         }
@@ -314,7 +317,7 @@ impl Scenario {
             .count(self.consumer, outcome)
     }
 
-    /// Returns the number of messages so far, in the order of [`Expected`]. Deliveries and dead
+    /// Returns the number of messages so far, in the order of [`ExpectedOutcome`]. Deliveries and dead
     /// letters are counted where they arrive.
     fn totals(&self) -> [u64; 4] {
         let [delivered, dead_letters] = *self.targets.received.lock();
@@ -364,7 +367,12 @@ fn list(item: &str, bytes: usize) -> String {
 }
 
 /// Checks a source with each target. `max_bytes` is the size of its largest payload.
-fn check_source(source: Source, targets: &[&'static str], outcomes: &[Expected], max_bytes: usize) {
+fn check_source(
+    source: Source,
+    targets: &[&'static str],
+    outcomes: &[ExpectedOutcome],
+    max_bytes: usize,
+) {
     let largest = format!(r#"{{"id":7,"a":"{}"}}"#, "a".repeat(max_bytes - 15));
     let nested = format!("{}0{}", r#"{"":"#.repeat(100), "}".repeat(100));
     let densest = list(&nested, max_bytes.min(256 << 10));
@@ -374,7 +382,7 @@ fn check_source(source: Source, targets: &[&'static str], outcomes: &[Expected],
             let scenario = Scenario::new(source, target, expected);
             // The first message may need more calls than later ones, such as those for a key.
             assert!(scenario.check(SMALL, None), "{source:?} to {target}");
-            if expected == Expected::Delivered {
+            if expected == ExpectedOutcome::Delivered {
                 assert!(scenario.check(&largest, None));
                 assert!(scenario.check(&list("0", max_bytes.min(256 << 10)), None));
                 for payload in [&densest, &deepest] {
@@ -391,11 +399,11 @@ fn check_source(source: Source, targets: &[&'static str], outcomes: &[Expected],
     }
 }
 
-const ALL: [Expected; 4] = [
-    Expected::Delivered,
-    Expected::DeadLettered,
-    Expected::Dropped,
-    Expected::Filtered,
+const ALL: [ExpectedOutcome; 4] = [
+    ExpectedOutcome::Delivered,
+    ExpectedOutcome::DeadLettered,
+    ExpectedOutcome::Dropped,
+    ExpectedOutcome::Filtered,
 ];
 
 #[test]
@@ -418,7 +426,7 @@ fn a_schedule_loses_no_call() {
 
 #[test]
 fn a_bucket_loses_no_event() {
-    let outcomes = [Expected::Delivered, Expected::Dropped];
+    let outcomes = [ExpectedOutcome::Delivered, ExpectedOutcome::Dropped];
     // An event does not contain its object, so the size does not matter.
     check_source(
         Source::Bucket,
@@ -431,16 +439,16 @@ fn a_bucket_loses_no_event() {
 #[test]
 fn a_delivery_stream_loses_no_record() {
     let outcomes = [
-        Expected::Delivered,
-        Expected::Filtered,
-        Expected::DeadLettered,
+        ExpectedOutcome::Delivered,
+        ExpectedOutcome::Filtered,
+        ExpectedOutcome::DeadLettered,
     ];
     check_source(Source::DeliveryStream, &[BUCKET], &outcomes, 1_000 << 10);
 }
 
 #[test]
 fn a_delivery_stream_transforms_many_small_records() {
-    let scenario = Scenario::new(Source::DeliveryStream, BUCKET, Expected::Delivered);
+    let scenario = Scenario::new(Source::DeliveryStream, BUCKET, ExpectedOutcome::Delivered);
     let records = vec![json!({"Data": STANDARD.encode("a")}); 500];
     for _ in 0..50 {
         let input = json!({"DeliveryStreamName": "s", "Records": records});

@@ -77,9 +77,9 @@ fn numbers(text: &str) -> BTreeSet<usize> {
 
 /// The records that the target has accepted.
 #[derive(Clone, Default)]
-struct Delivered(Arc<Mutex<BTreeSet<usize>>>);
+struct DeliveredRecords(Arc<Mutex<BTreeSet<usize>>>);
 
-impl Delivered {
+impl DeliveredRecords {
     /// Accepts the records of a request, unless one of them is the poison.
     fn accept(&self, request: &str) -> bool {
         let numbers = numbers(request);
@@ -365,7 +365,7 @@ fn stream_records(
 /// Runs a scenario in which one call may fail, and checks where each record is. Returns the number
 /// of calls.
 fn check(source: &str, receiver: Receiver, workload: &Workload, failing_call: Option<u64>) -> u64 {
-    let delivered = Delivered::default();
+    let delivered = DeliveredRecords::default();
     let platform = delivered.platform();
     let cx = platform.context(&"123456789012".parse().unwrap());
     run(cx.call("pipes", "CreatePipe", pipe_input(source, receiver))).unwrap();
