@@ -143,7 +143,7 @@ fn start_linger(interceptor: &Interceptor, files: PathBuf) -> std::io::Result<st
 /// Serves the processes that outlive their `hearth exec`, such as a build daemon. Their connections
 /// proceed unchanged; they would fail without a supervisor. The trust stores in `files` are removed
 /// after the last process. Standard output is the interceptor.
-// Harmless: nobody reads this process's output, and a read error completes the wait too.
+// Harmless: this process's output is unused, and a read error completes the wait too.
 pub(crate) fn linger(files: &Path) -> ExitCode {
     let Ok(listener) = std::io::stdout().as_fd().try_clone_to_owned() else {
         return ExitCode::FAILURE;

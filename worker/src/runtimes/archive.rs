@@ -86,7 +86,7 @@ pub async fn inspect(file: &Path) -> Result<ArchiveContent, InstallError> {
     let found = [("x86_64", X86_64), ("aarch64", ARM64)]
         .into_iter()
         .find_map(|(machine, architecture)| {
-            // Harmless: The caller is told below that the file is not an exported pack.
+            // Harmless: The error below says that the file is not an exported pack.
             let manifest: super::Manifest = toml::from_str(text.strip_prefix(machine)?).ok()?;
             Some(ArchiveContent {
                 runtime: manifest.name,

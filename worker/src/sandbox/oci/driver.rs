@@ -268,7 +268,7 @@ impl ShimSandbox {
                 self.keep().await;
             }
             Err(error) => {
-                // Harmless: The caller has stopped waiting, so nobody needs this sandbox.
+                // Harmless: The caller has stopped waiting, so this sandbox is not needed.
                 let _ = response.send(Err(error));
                 self.end(None).await;
             }
