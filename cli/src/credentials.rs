@@ -16,8 +16,9 @@ pub(crate) const ACCESS_KEY_VAR: &str = "HEARTH_ACCESS_KEY_ID";
 pub(crate) const SECRET_VAR: &str = "HEARTH_SECRET_ACCESS_KEY";
 
 /// The key pair of the root user.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, derive_more::Debug)]
 #[serde(deny_unknown_fields)]
+#[debug("Credentials {{ access_key_id: {access_key_id:?}, .. }}")]
 pub(crate) struct Credentials {
     pub(crate) access_key_id: String,
     pub(crate) secret_access_key: String,
@@ -30,14 +31,6 @@ impl Credentials {
             "{ACCESS_KEY_VAR}={}\n{SECRET_VAR}={}\n",
             self.access_key_id, self.secret_access_key
         )
-    }
-}
-
-impl std::fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Credentials")
-            .field("access_key_id", &self.access_key_id)
-            .finish_non_exhaustive()
     }
 }
 

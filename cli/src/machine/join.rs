@@ -28,7 +28,8 @@ const RETRY_LIMIT_MS: u64 = 60_000;
 const RUNTIMES_LIMIT: Duration = Duration::from_secs(300);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-#[derive(Clone, clap::Args)]
+#[derive(Clone, clap::Args, derive_more::Debug)]
+#[debug("JoinArgs {{ .. }}")]
 pub(crate) struct JoinArgs {
     /// URL of any controller, such as https://10.0.0.1:7400.
     url: String,
@@ -42,12 +43,6 @@ pub(crate) struct JoinArgs {
     /// IP address at which the other machines reach this one. [default: that of the route to URL]
     #[arg(long, value_name = "IP")]
     address: Option<IpAddr>,
-}
-
-impl std::fmt::Debug for JoinArgs {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("JoinArgs").finish_non_exhaustive()
-    }
 }
 
 /// A token for a machine: a node's token, followed by `.NUMBER.CLUSTER`.

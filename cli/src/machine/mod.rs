@@ -72,7 +72,8 @@ pub(crate) struct Machine {
 }
 
 /// A node of this machine, as its options file describes it now.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::Display)]
+#[display("{role} {id}")]
 pub(crate) struct LocalNode {
     pub(crate) role: NodeRole,
     pub(crate) id: u64,
@@ -167,12 +168,6 @@ impl LocalNode {
             data_dir,
             runtimes_dir: common.runtimes_dir,
         })
-    }
-}
-
-impl std::fmt::Display for LocalNode {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} {}", self.role, self.id)
     }
 }
 

@@ -1,7 +1,6 @@
 //! Joining with a token. The node generates a key, and a controller signs a certificate for it. The
 //! node identifies the controller by the hash of its CA.
 
-use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
@@ -29,18 +28,11 @@ const ROUND_PAUSE: Duration = Duration::from_millis(500);
 
 /// The token that `hearth token create` prints: `hearth1.<SHA-256 of the CA>.<secret>`. Debug does
 /// not show the secret.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("JoinTokenString {{ pin: {pin:?}, .. }}")]
 pub(crate) struct JoinTokenString {
     pub(crate) pin: String,
     pub(crate) secret: String,
-}
-
-impl fmt::Debug for JoinTokenString {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("JoinTokenString")
-            .field("pin", &self.pin)
-            .finish_non_exhaustive()
-    }
 }
 
 /// The error for a string that is not a join token. The error does not include the string, because

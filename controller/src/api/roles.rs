@@ -27,6 +27,8 @@ const LIFETIME_MS: u64 = 12 * 3_600_000;
 const RENEWED_BEFORE_MS: u64 = LIFETIME_MS / 2;
 
 /// Issues role credentials for functions. It issues none without a master key.
+#[derive(derive_more::Debug)]
+#[debug("CredentialIssuer {{ .. }}")]
 pub(crate) struct CredentialIssuer {
     keys: SharedKeys,
     identity: Option<IdentityTokenIssuer>,
@@ -38,12 +40,6 @@ struct IdentityTokenIssuer {
     issuer: String,
     audiences: Vec<String>,
     region: String,
-}
-
-impl std::fmt::Debug for CredentialIssuer {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("CredentialIssuer").finish_non_exhaustive()
-    }
 }
 
 impl IdentityTokenIssuer {

@@ -8,7 +8,7 @@
 //! the data key existed, and is returned unchanged. The marker is a random part of the data key, so
 //! no tenant could have put it into a plaintext value.
 
-use std::{fmt, io};
+use std::io;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::hmac;
@@ -21,16 +21,12 @@ const HEADER_BYTES: usize = MARKER_BYTES + SALT_BYTES;
 pub(super) const DATA_KEY_BYTES: usize = MARKER_BYTES + 32;
 
 /// Encrypts and decrypts values with a controller's data key.
+#[derive(derive_more::Debug)]
+#[debug("Cipher {{ .. }}")]
 pub(super) struct Cipher {
     marker: [u8; MARKER_BYTES],
     secret: hmac::Key,
     random: SharedRandom,
-}
-
-impl fmt::Debug for Cipher {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cipher").finish_non_exhaustive()
-    }
 }
 
 impl Cipher {

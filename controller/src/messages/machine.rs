@@ -6,7 +6,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::{fmt, io, mem};
+use std::{io, mem};
 
 use bytes::Bytes;
 use hearth_core::error::{Error, ErrorCode};
@@ -28,6 +28,8 @@ use crate::raft::{
 const FORMAT: u32 = 1;
 
 /// The Raft state machine of one group of the message log.
+#[derive(derive_more::Debug)]
+#[debug("MessageMachine {{ .. }}")]
 pub(crate) struct MessageMachine {
     state: DiskState,
     /// The applied index of the snapshot that is being restored.
@@ -54,12 +56,6 @@ impl DiskState {
 
     fn applied(&self) -> u64 {
         self.group.store().applied()
-    }
-}
-
-impl fmt::Debug for MessageMachine {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MessageMachine").finish_non_exhaustive()
     }
 }
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
-use std::{fmt, io, mem};
+use std::{io, mem};
 
 use hearth_core::messages::OrderedStore;
 use parking_lot::{Mutex, MutexGuard};
@@ -24,6 +24,8 @@ const STARTS_MAX: usize = 16_384;
 pub(super) type FailureSignal = Arc<watch::Sender<Option<String>>>;
 
 /// An [`OrderedStore`] on a database.
+#[derive(derive_more::Debug)]
+#[debug("DiskStore {{ .. }}")]
 pub(crate) struct DiskStore {
     engine: Arc<dyn StateEngine>,
     buffer: Mutex<WriteBuffer>,
@@ -47,12 +49,6 @@ struct IndexStart {
     key: Vec<u8>,
     /// The value of `lookups` at the last use.
     used: u64,
-}
-
-impl fmt::Debug for DiskStore {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DiskStore").finish_non_exhaustive()
-    }
 }
 
 /// Returns the index of the last command that a database holds.

@@ -2,7 +2,6 @@
 //! operations are in [`super::follow`] (proposals, reads) and [`super::members`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +40,8 @@ pub struct CommittedCommand {
 }
 
 /// A running node of the cluster. Clones are handles to the same node.
+#[derive(derive_more::Debug)]
+#[debug("Consensus {{ node_id: {:?}, leadership: {:?}, .. }}", self.inner.peers.node_id, *self.inner.signals.leadership.borrow())]
 pub struct Consensus<M: Machine> {
     inner: Arc<ConsensusInner<M>>,
 }
@@ -120,15 +121,6 @@ impl<M: Machine> Clone for Consensus<M> {
         Self {
             inner: Arc::clone(&self.inner),
         }
-    }
-}
-
-impl<M: Machine> fmt::Debug for Consensus<M> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Consensus")
-            .field("node_id", &self.inner.peers.node_id)
-            .field("leadership", &*self.inner.signals.leadership.borrow())
-            .finish_non_exhaustive()
     }
 }
 

@@ -2,7 +2,6 @@
 //! `/messages/2/hearth.internal.v1.RaftPeer/Vote` is for group 2.
 
 use std::convert::Infallible;
-use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -22,6 +21,8 @@ use super::service::PeerService;
 
 /// Routes Raft peer requests to the service of the group whose number is in the URL path. `P`
 /// provides the path's prefix.
+#[derive(derive_more::Debug)]
+#[debug("GroupsService {{ .. }}")]
 pub struct GroupsService<M: Machine, P> {
     groups: Arc<[RaftPeerServer<PeerService<M>>]>,
     path: PhantomData<fn() -> P>,
@@ -43,12 +44,6 @@ impl<M: Machine, P> Clone for GroupsService<M, P> {
             groups: Arc::clone(&self.groups),
             path: PhantomData,
         }
-    }
-}
-
-impl<M: Machine, P> fmt::Debug for GroupsService<M, P> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("GroupsService").finish_non_exhaustive()
     }
 }
 

@@ -2,9 +2,9 @@
 //! opaque bytes here. This module defines the trait, and the cell in which consensus holds the
 //! state machine. The implementations are outside `raft`.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, io};
 
 use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -82,17 +82,13 @@ pub trait Machine: Sized + Send + Sync + 'static {
 }
 
 /// A state on disk, as frames for a peer.
+#[derive(derive_more::Debug)]
+#[debug("StateStream({bytes} bytes)")]
 pub struct StateStream {
     /// The approximate size of all frames.
     pub bytes: u64,
     /// The frames. Reading them blocks.
     pub frames: Box<dyn Iterator<Item = io::Result<Vec<u8>>> + Send>,
-}
-
-impl fmt::Debug for StateStream {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "StateStream({} bytes)", self.bytes)
-    }
 }
 
 /// The receiver of a [`StateStream`]. All methods block.
@@ -131,6 +127,8 @@ pub(crate) fn check_level<M: Machine>(level: u32) -> Result<(), RestoreError> {
 
 /// The state machine and its applied index, shared between the task that applies commands and the
 /// readers.
+#[derive(derive_more::Debug)]
+#[debug("MachineCell {{ applied: {:?}, .. }}", *self.applied.borrow())]
 pub(super) struct MachineCell<M> {
     machine: RwLock<M>,
     applied: watch::Sender<u64>,
@@ -207,14 +205,6 @@ impl<M: Machine> MachineCell<M> {
 
     pub(super) fn applied(&self) -> watch::Receiver<u64> {
         self.applied.subscribe()
-    }
-}
-
-impl<M> fmt::Debug for MachineCell<M> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MachineCell")
-            .field("applied", &*self.applied.borrow())
-            .finish_non_exhaustive()
     }
 }
 

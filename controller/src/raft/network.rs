@@ -40,14 +40,9 @@ const SNAPSHOT_CHUNK_BYTES: usize = 256 * 1024;
 type RpcError = RPCError<TypeConfig>;
 
 /// Calls [`super::Machine::export`] on this node's state.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("StateExporter")]
 pub(super) struct StateExporter(pub(super) Arc<dyn Fn() -> Option<StateStream> + Send + Sync>);
-
-impl std::fmt::Debug for StateExporter {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("StateExporter")
-    }
-}
 
 /// Creates the client through which openraft talks to each peer.
 #[derive(Debug, Clone)]

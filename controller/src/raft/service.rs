@@ -1,6 +1,5 @@
 //! The gRPC service that this node offers to its peers.
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -29,6 +28,8 @@ use super::types::{Snapshot, TypeConfig};
 
 /// The peer service of one node. `RaftPeerServer` serves it; see
 /// [`super::Consensus::peer_service`].
+#[derive(derive_more::Debug)]
+#[debug("PeerService {{ .. }}")]
 pub struct PeerService<M: Machine> {
     pub(super) inner: Arc<ConsensusInner<M>>,
 }
@@ -38,12 +39,6 @@ impl<M: Machine> Clone for PeerService<M> {
         Self {
             inner: Arc::clone(&self.inner),
         }
-    }
-}
-
-impl<M: Machine> fmt::Debug for PeerService<M> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PeerService").finish_non_exhaustive()
     }
 }
 

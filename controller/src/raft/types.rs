@@ -16,7 +16,8 @@ openraft::declare_raft_types!(
 );
 
 /// A node in the membership.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, derive_more::Display)]
+#[display("{addr}")]
 pub(crate) struct Member {
     /// The node's address, `host:port` or a URI.
     pub(crate) addr: String,
@@ -36,21 +37,10 @@ impl Member {
     }
 }
 
-impl fmt::Display for Member {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.addr)
-    }
-}
-
 /// A command of the state machine, as opaque bytes. A clone is cheap.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Command({} bytes)", self.0.len())]
 pub(crate) struct Command(pub(crate) Bytes);
-
-impl fmt::Debug for Command {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Command({} bytes)", self.0.len())
-    }
-}
 
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -7,7 +7,6 @@
 //!              +------------- pause, up to twice ----------/
 //! ```
 
-use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -53,17 +52,13 @@ pub(crate) struct Client {
 }
 
 /// The AWS credentials with which requests are signed.
+#[derive(derive_more::Debug)]
+#[debug("SigningCredentials({id:?})")]
 pub(crate) struct SigningCredentials {
     pub(crate) id: String,
     pub(crate) secret: SecretKey,
     /// The session token of temporary keys.
     pub(crate) session_token: Option<String>,
-}
-
-impl fmt::Debug for SigningCredentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("SigningCredentials").field(&self.id).finish()
-    }
 }
 
 /// A service's URL, and how requests to it are signed.

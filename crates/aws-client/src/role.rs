@@ -3,7 +3,6 @@
 //! identity token. Source:
 //! <https://docs.aws.amazon.com/STS/latest/APIReference/API_AssumeRoleWithWebIdentity.html>
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +26,8 @@ const CACHE_TTL: Duration = Duration::from_secs(15 * 60);
 const RENEWED_BEFORE: Duration = Duration::from_secs(60);
 
 /// The function or pipe for which a request is sent.
+#[derive(derive_more::Debug)]
+#[debug("Sender {{ account: {account:?}, role: {role:?}, function: {function:?}, .. }}")]
 pub struct Sender<'a> {
     /// The account of the function.
     pub account: &'a str,
@@ -39,16 +40,6 @@ pub struct Sender<'a> {
     pub token: Box<dyn Fn() -> Option<String> + Send + Sync + 'a>,
     /// The role's session in this cluster, or the reason why the role cannot be assumed.
     pub session: Result<Context, CallError>,
-}
-
-impl fmt::Debug for Sender<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sender")
-            .field("account", &self.account)
-            .field("role", &self.role)
-            .field("function", &self.function)
-            .finish_non_exhaustive()
-    }
 }
 
 /// Credentials, and the time until which they are used.

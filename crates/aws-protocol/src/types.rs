@@ -11,7 +11,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use time::OffsetDateTime;
 
 /// Bytes that are sent as base64 text inside JSON.
-#[derive(Clone, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Default, PartialEq, Eq, Hash, derive_more::Debug)]
+#[debug("Blob({} bytes)", self.0.len())]
 pub struct Blob(pub Bytes);
 
 impl Deref for Blob {
@@ -24,12 +25,6 @@ impl Deref for Blob {
 impl From<Vec<u8>> for Blob {
     fn from(bytes: Vec<u8>) -> Self {
         Self(bytes.into())
-    }
-}
-
-impl fmt::Debug for Blob {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Blob({} bytes)", self.0.len())
     }
 }
 

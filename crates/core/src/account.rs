@@ -46,7 +46,8 @@ pub struct RootKey {
 
 /// The management account's root key after a rotation. It replaces the one in the gateways'
 /// options. It is a document of the platform's account, so no client can read or change it.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, derive_more::Debug)]
+#[debug("ManagementRootKey {{ id: {id:?}, .. }}")]
 pub struct ManagementRootKey {
     pub id: String,
     /// The secret access key. The encryption of the controllers' storage protects it.
@@ -62,14 +63,6 @@ impl ManagementRootKey {
 
 impl DocumentType for ManagementRootKey {
     const KIND: &'static str = "organizations/root-key";
-}
-
-impl std::fmt::Debug for ManagementRootKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ManagementRootKey")
-            .field("id", &self.id)
-            .finish_non_exhaustive()
-    }
 }
 
 /// A member account. The record is a document of the account that it describes.

@@ -1,12 +1,11 @@
 //! Amazon Resource Names: `arn:PARTITION:SERVICE:REGION:ACCOUNT:RESOURCE`. Source:
 //! <https://docs.aws.amazon.com/IAM/latest/UserGuide/reference-arns.html>
 
-use std::fmt;
-
 use crate::ids::AccountId;
 
 /// The parts of an ARN. The default has only empty parts, so it names no resource.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, derive_more::Display)]
+#[display("arn:{partition}:{service}:{region}:{account}:{resource}")]
 pub struct Arn<'a> {
     /// The partition, which is `aws` for all resources of a cluster.
     pub partition: &'a str,
@@ -59,19 +58,6 @@ impl<'a> Arn<'a> {
     pub fn type_and_id(&self) -> (&'a str, &'a str) {
         let typed = self.resource.split_once(['/', ':']);
         typed.unwrap_or(("", self.resource))
-    }
-}
-
-impl fmt::Display for Arn<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            partition,
-            service,
-            region,
-            account,
-            resource,
-        } = self;
-        write!(f, "arn:{partition}:{service}:{region}:{account}:{resource}")
     }
 }
 

@@ -123,8 +123,11 @@ impl From<AccountId> for String {
 }
 
 /// The SHA-256 of a blob. Blobs are identified by this digest alone.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, derive_more::Debug,
+)]
 #[serde(try_from = "String", into = "String")]
+#[debug("{}", self)]
 pub struct Digest(pub [u8; 32]);
 
 impl TryFrom<String> for Digest {
@@ -168,12 +171,6 @@ impl From<Digest> for String {
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|b| write!(f, "{b:02x}"))
-    }
-}
-
-impl fmt::Debug for Digest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 

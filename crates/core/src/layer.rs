@@ -24,8 +24,11 @@ const NAME_MAX: usize = 140;
 pub const STATEMENTS_MAX: usize = 64;
 
 /// The name of a layer, unique in its account.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, derive_more::Display,
+)]
 #[serde(try_from = "String", into = "String")]
+#[display("{_0}")]
 pub struct LayerName(String);
 
 impl LayerName {
@@ -57,12 +60,6 @@ impl TryFrom<String> for LayerName {
 impl From<LayerName> for String {
     fn from(name: LayerName) -> Self {
         name.0
-    }
-}
-
-impl fmt::Display for LayerName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
 

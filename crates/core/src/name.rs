@@ -9,8 +9,21 @@ use crate::error::{Error, ErrorCode};
 use crate::ids::{AccountId, IdError, Version};
 
 /// Name of a function: 1 to 64 letters, digits, `-` and `_`, unique in its account.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    derive_more::Display,
+    derive_more::Debug,
+)]
 #[serde(try_from = "String", into = "String")]
+#[display("{_0}")]
+#[debug("{_0}")]
 pub struct FunctionName(std::sync::Arc<str>);
 
 impl FunctionName {
@@ -48,18 +61,6 @@ impl FromStr for FunctionName {
 impl From<FunctionName> for String {
     fn from(name: FunctionName) -> Self {
         name.0.as_ref().to_owned()
-    }
-}
-
-impl fmt::Display for FunctionName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for FunctionName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
 

@@ -3,7 +3,6 @@
 //! are only used to serve invocations from the specified end-user or tenant". The tenant is a part
 //! of [`crate::ids::VersionKey`]. Gateways and workers both find sandboxes by that key.
 
-use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -22,8 +21,21 @@ const ID_MAX_BYTES: usize = 256;
 
 /// The id of the tenant that an invocation is for. The string is reference-counted, because each
 /// invocation clones it.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    derive_more::Display,
+    derive_more::Debug,
+)]
 #[serde(try_from = "String", into = "String")]
+#[display("{_0}")]
+#[debug("{}", self)]
 pub struct TenantId(Arc<str>);
 
 impl TenantId {
@@ -55,18 +67,6 @@ impl TryFrom<String> for TenantId {
 impl From<TenantId> for String {
     fn from(id: TenantId) -> Self {
         id.as_str().to_owned()
-    }
-}
-
-impl fmt::Display for TenantId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for TenantId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::any::{Any, TypeId};
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::Arc;
 
 /// A type map with one component per type.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("Parts({})", self.0.len())]
 pub struct NodeComponents(HashMap<TypeId, Arc<dyn Any + Send + Sync>>);
 
 impl NodeComponents {
@@ -20,11 +20,5 @@ impl NodeComponents {
     /// Returns the component of a type.
     pub fn get<T: Send + Sync + 'static>(&self) -> Option<&T> {
         self.0.get(&TypeId::of::<T>())?.downcast_ref()
-    }
-}
-
-impl fmt::Debug for NodeComponents {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Parts({})", self.0.len())
     }
 }

@@ -2,7 +2,6 @@
 //! types.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use hearth_aws_protocol::codes;
 use hearth_core::ids::AccountId;
@@ -14,7 +13,10 @@ use hearth_core::store::{
 use crate::{Error, secret_members};
 
 /// A document read from the store, with its metadata.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+// The debug output omits the secret part and also the value, because the value may have secret
+// members.
+#[debug("StoredDocument {{ name: {name:?}, revision: {revision:?}, tags: {tags:?}, .. }}")]
 pub struct StoredDocument<T> {
     /// The document's name, which is unique within its kind.
     pub name: String,
@@ -26,17 +28,6 @@ pub struct StoredDocument<T> {
     /// The document's secret part in plaintext. For a type with secret members
     /// ([`DocumentType::SECRET`]), the secret part is merged into `value` instead.
     pub secret: Option<String>,
-}
-
-/// The debug output omits the secret part and also the value, because the value may have secret
-/// members.
-impl<T> fmt::Debug for StoredDocument<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut output = f.debug_struct("StoredDocument");
-        output.field("name", &self.name);
-        output.field("revision", &self.revision);
-        output.field("tags", &self.tags).finish_non_exhaustive()
-    }
 }
 
 impl<T: DocumentType> StoredDocument<T> {
@@ -229,7 +220,10 @@ impl TransactionBuilder {
 }
 
 /// A document to write.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, derive_more::Debug)]
+// The debug output omits the secret part and also the value, because the value may have secret
+// members.
+#[debug("NewDocument {{ name: {name:?}, tags: {tags:?}, .. }}")]
 pub struct NewDocument<'a, T> {
     /// The document's name, which is unique within its kind.
     pub name: &'a str,
@@ -263,15 +257,5 @@ impl<'a, T> NewDocument<'a, T> {
     pub fn with_secret(mut self, secret: &'a str) -> Self {
         self.secret = Some(secret);
         self
-    }
-}
-
-/// The debug output omits the secret part and also the value, because the value may have secret
-/// members.
-impl<T> fmt::Debug for NewDocument<'_, T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut output = f.debug_struct("NewDocument");
-        output.field("name", &self.name);
-        output.field("tags", &self.tags).finish_non_exhaustive()
     }
 }

@@ -1,12 +1,11 @@
 //! The failure of a call from one service to another one.
 
-use std::fmt;
-
 use crate::Error;
 
 /// The error that another service returned. Its code may be any string, since the service may be a
 /// server outside the cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{code}: {message}")]
 pub struct CallError {
     /// The error's code, such as `ResourceNotFoundException`.
     pub code: String,
@@ -47,12 +46,6 @@ impl CallError {
             "AlreadyOwnedByYou",
         ];
         codes.iter().any(|code| self.code.contains(code))
-    }
-}
-
-impl fmt::Display for CallError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.code, self.message)
     }
 }
 

@@ -1,7 +1,6 @@
 //! HTTP frontends: URLs that a service serves itself in addition to the AWS API, such as those of
 //! API Gateway's APIs.
 
-use std::fmt;
 use std::pin::Pin;
 
 use bytes::Bytes;
@@ -16,7 +15,8 @@ pub type FrontendFuture<'a> = Pin<Box<dyn Future<Output = Response<Bytes>> + Sen
 
 /// An HTTP handler for URLs that a service serves outside the AWS API, such as the URLs of API
 /// Gateway's APIs.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, derive_more::Debug)]
+#[debug("HttpFrontend({name:?})")]
 pub struct HttpFrontend {
     /// The name under which this frontend's requests appear in metrics and in the audit log.
     pub name: &'static str,
@@ -39,23 +39,12 @@ impl HttpFrontend {
     pub const SMALL_BODY_MAX_BYTES: usize = 128 << 10;
 }
 
-impl fmt::Debug for HttpFrontend {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("HttpFrontend").field(&self.name).finish()
-    }
-}
-
 /// A request extension with the raw bytes of an HTTP/1 request head. They preserve the case of
 /// header names, which the parsed head converts to lower case.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+// The debug output omits the bytes, because they may contain credentials.
+#[debug("RawRequestHead {{ .. }}")]
 pub struct RawRequestHead(pub Bytes);
-
-/// The debug output omits the bytes, because they may contain credentials.
-impl fmt::Debug for RawRequestHead {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RawRequestHead").finish_non_exhaustive()
-    }
-}
 
 impl RawRequestHead {
     /// Returns the names of the headers as the client wrote them.

@@ -40,7 +40,8 @@ type FakeFunction = Box<dyn Fn(&Bytes) -> InvocationOutput + Send + Sync>;
 type FakeExternalServer = Box<dyn Fn(&str, Request<Bytes>) -> Response<Bytes> + Send + Sync>;
 
 /// The in-memory platform.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("InMemoryPlatform {{ .. }}")]
 pub struct InMemoryPlatform {
     state: Mutex<State>,
     functions: Mutex<BTreeMap<String, Arc<FakeFunction>>>,
@@ -64,12 +65,6 @@ struct State {
     calls: u64,
     /// The value of `calls` at which a call fails.
     failing_call: Option<u64>,
-}
-
-impl std::fmt::Debug for InMemoryPlatform {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("InMemoryPlatform").finish_non_exhaustive()
-    }
 }
 
 impl InMemoryPlatform {

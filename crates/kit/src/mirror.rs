@@ -85,7 +85,8 @@ struct MirrorEntry {
 /// A version marker for an account's documents of one kind. Two markers are equal if no document
 /// changed between them, so a reader can tell whether data derived from the documents is still
 /// valid.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("Mark")]
 pub struct VersionMarker(Option<Arc<BTreeMap<String, MirrorEntry>>>);
 
 impl PartialEq for VersionMarker {
@@ -95,12 +96,6 @@ impl PartialEq for VersionMarker {
             (None, None) => true,
             _ => false,
         }
-    }
-}
-
-impl std::fmt::Debug for VersionMarker {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Mark")
     }
 }
 
@@ -126,7 +121,8 @@ struct State {
 }
 
 /// The mirror of watched documents.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("Mirror {{ kinds: {:?}, .. }}", self.kinds.keys())]
 pub struct Mirror {
     kinds: BTreeMap<&'static str, BuildViewFn>,
     /// The mirrored documents. Reads take no lock, because every signed request reads them. A
@@ -134,15 +130,6 @@ pub struct Mirror {
     state: ArcSwap<State>,
     /// The writers' lock. It holds the tasks that wait for a change.
     writer: Mutex<Vec<oneshot::Sender<()>>>,
-}
-
-impl std::fmt::Debug for Mirror {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let mut output = f.debug_struct("Mirror");
-        output
-            .field("kinds", &self.kinds.keys())
-            .finish_non_exhaustive()
-    }
 }
 
 /// One update that the catalog stream delivers to the mirror.

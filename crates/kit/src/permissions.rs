@@ -1,6 +1,5 @@
 //! Permission checks for handlers that must work out themselves which resources a request accesses.
 
-use std::fmt;
 use std::sync::Arc;
 
 use hearth_core::policy::{Policy, Request};
@@ -80,7 +79,8 @@ impl PermissionEvaluator for NoPermissions {
 }
 
 /// The permissions of a caller.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Permissions")]
 pub struct Permissions(Arc<dyn PermissionEvaluator>);
 
 impl Permissions {
@@ -123,11 +123,5 @@ impl Permissions {
     /// Whether the resource policy alone allows the caller to perform the action.
     pub fn resource_policy_allows(&self, question: &AccessQuery<'_>) -> bool {
         self.0.resource_policy_allows(question)
-    }
-}
-
-impl fmt::Debug for Permissions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Permissions")
     }
 }

@@ -1,7 +1,6 @@
 //! WebSockets at a frontend. The gateway handles the protocol and its limits, and the service
 //! handles the messages.
 
-use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -34,7 +33,8 @@ pub type SocketSessionFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 type SocketHandler = Box<dyn FnOnce(Context, Socket) -> SocketSessionFuture + Send>;
 
 /// A response extension by which a frontend accepts a WebSocket. The response status is 101.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Accept")]
 pub struct WebSocketUpgrade(Arc<Mutex<Option<SocketHandler>>>);
 
 impl WebSocketUpgrade {
@@ -47,11 +47,5 @@ impl WebSocketUpgrade {
     pub fn begin(&self, cx: Context, socket: Socket) -> Option<SocketSessionFuture> {
         let mut talk = self.0.lock();
         Some(talk.take()?(cx, socket))
-    }
-}
-
-impl fmt::Debug for WebSocketUpgrade {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Accept")
     }
 }

@@ -12,8 +12,8 @@ mod local;
 #[cfg(test)]
 mod tests;
 
+use std::io;
 use std::time::Duration;
-use std::{fmt, io};
 
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
@@ -48,6 +48,8 @@ pub enum Transport {
 }
 
 /// One end of a link after its handshake.
+#[derive(derive_more::Debug)]
+#[debug("Link({:?})", self.transport())]
 pub struct Link<In, Out>(Carrier<In, Out>);
 
 enum Carrier<In, Out> {
@@ -57,12 +59,6 @@ enum Carrier<In, Out> {
         oneshot::Receiver<BoxStream<'static, In>>,
         oneshot::Sender<BoxStream<'static, Out>>,
     ),
-}
-
-impl<In, Out> fmt::Debug for Link<In, Out> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Link").field(&self.transport()).finish()
-    }
 }
 
 impl<In, Out> Link<In, Out> {

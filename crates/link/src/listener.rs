@@ -1,7 +1,7 @@
 //! A worker's port, which links share with gRPC.
 
+use std::io;
 use std::net::SocketAddr;
-use std::{fmt, io};
 
 use async_trait::async_trait;
 use hearth_node::net::{NetListener, NetStream, Peer};
@@ -21,17 +21,13 @@ enum Connection {
 }
 
 /// A listener that passes links to a function, and returns all other connections.
+#[derive(derive_more::Debug)]
+#[debug("LinkListener({acceptor:?})")]
 pub struct LinkListener {
     inner: Box<dyn NetListener>,
     acceptor: Acceptor,
     on_link: Box<dyn FnMut(WorkerLink, Peer) + Send>,
     handshakes: JoinSet<io::Result<Connection>>,
-}
-
-impl fmt::Debug for LinkListener {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("LinkListener").field(&self.acceptor).finish()
-    }
 }
 
 impl LinkListener {

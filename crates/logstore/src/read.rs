@@ -76,6 +76,8 @@ impl PartialOrd for MergeHead {
 /// A blocking iterator over the events of some streams of a group, as they were when the reader was
 /// created. Events that are deleted in the meantime or cannot be read are skipped: see
 /// [`EventReader::is_incomplete`].
+#[derive(derive_more::Debug)]
+#[debug("EventReader {{ segments: {:?}, left: {left:?}, .. }}", self.sources.len())]
 pub struct EventReader {
     sources: Vec<SegmentSource>,
     heads: BinaryHeap<MergeHead>,
@@ -87,15 +89,6 @@ pub struct EventReader {
     left: usize,
     part_bytes: usize,
     is_incomplete: bool,
-}
-
-impl std::fmt::Debug for EventReader {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("EventReader")
-            .field("segments", &self.sources.len())
-            .field("left", &self.left)
-            .finish_non_exhaustive()
-    }
 }
 
 /// The result of one step of a reader.

@@ -3,7 +3,6 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::Path;
 
 use base64::Engine as _;
@@ -17,16 +16,11 @@ use crate::error::RegistryError;
 const FILE_MAX_BYTES: u64 = 1 << 20;
 
 /// A name and password. Debug does not show them.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Credentials(***)")]
 pub(crate) struct Credentials {
     pub(crate) name: String,
     pub(crate) password: String,
-}
-
-impl fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Credentials(***)")
-    }
 }
 
 #[derive(Deserialize)]

@@ -1,7 +1,6 @@
 //! The records that a gateway has not sent to a worker yet.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,18 +33,13 @@ struct Shard {
 }
 
 /// A bounded buffer. Adding a record never waits for the store.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("RecordBuffer")]
 pub struct RecordBuffer {
     shards: [Mutex<Shard>; SHARDS],
     has_records: Notify,
     dropped: AtomicU64,
     observer: OnceLock<Observer>,
-}
-
-impl fmt::Debug for RecordBuffer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("RecordBuffer")
-    }
 }
 
 impl RecordBuffer {

@@ -3,7 +3,6 @@
 //! on the content.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::Arc;
 
@@ -22,15 +21,11 @@ struct Shard<K, V> {
 
 /// A copy-on-write map that is read without locks. Values should be shared pointers, because each
 /// change clones all values of a shard.
+#[derive(derive_more::Debug)]
+#[debug("ShardedMap {{ .. }}")]
 pub(crate) struct ShardedMap<K, V> {
     shards: Vec<Shard<K, V>>,
     hasher: RandomState,
-}
-
-impl<K, V> fmt::Debug for ShardedMap<K, V> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ShardedMap").finish_non_exhaustive()
-    }
 }
 
 impl<K: Clone + Eq + Hash, V: Clone> Default for ShardedMap<K, V> {

@@ -177,17 +177,13 @@ impl ConnectionTable {
 }
 
 /// A connection's slot in the table. It is free again on drop.
+#[derive(derive_more::Debug)]
+// Omits the table, which has all other connections.
+#[debug("ConnectionSlot({id:?})")]
 pub(crate) struct ConnectionSlot {
     id: u64,
     entry: Arc<Entry>,
     table: Arc<ConnectionTable>,
-}
-
-/// Omits the table, which has all other connections.
-impl std::fmt::Debug for ConnectionSlot {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("ConnectionSlot").field(&self.id).finish()
-    }
 }
 
 impl ConnectionSlot {

@@ -23,7 +23,9 @@ const BUFFERED_MAX: usize = 10_240;
 const INVOCATION: &[u8] = b"POST /2015-03-31/";
 
 /// The progress of the requests on one connection.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+// Omits the head, which may have credentials.
+#[debug("RequestProgress({:?})", self.0.count)]
 pub(super) struct RequestProgress(Arc<ProgressState>);
 
 #[derive(Default)]
@@ -33,15 +35,6 @@ struct ProgressState {
     count: AtomicU64,
     /// The bytes that were read since the last response.
     head: Mutex<Vec<u8>>,
-}
-
-/// Omits the head, which may have credentials.
-impl std::fmt::Debug for RequestProgress {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("RequestProgress")
-            .field(&self.0.count)
-            .finish()
-    }
 }
 
 impl RequestProgress {

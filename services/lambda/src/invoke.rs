@@ -2,8 +2,6 @@
 //! message log. Gateways call [`prepare`] and [`run`] for each request; other services call the
 //! handlers.
 
-use std::fmt;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -86,6 +84,8 @@ pub struct Trace<'a> {
 }
 
 /// The parameters of an invocation, from any protocol.
+#[derive(derive_more::Debug)]
+#[debug("Invocation {{ request_id: {request_id:?}, .. }}")]
 pub struct Invocation<'a> {
     pub caller: &'a dyn InvokingPrincipal,
     pub request_id: &'a str,
@@ -96,14 +96,6 @@ pub struct Invocation<'a> {
     pub log_tail: bool,
     pub tenant_id: Option<&'a str>,
     pub trace: Trace<'a>,
-}
-
-impl fmt::Debug for Invocation<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut output = f.debug_struct("Invocation");
-        output.field("request_id", &self.request_id);
-        output.finish_non_exhaustive()
-    }
 }
 
 /// Handles `Invoke` requests from other services. Requests from clients bypass this handler,

@@ -2,8 +2,6 @@
 //! them as `Code.Location`. Any gateway with the same credentials accepts them. `blobs` reads the
 //! packages.
 
-use std::fmt;
-
 use hearth_core::ids::{AccountId, Digest};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
@@ -14,14 +12,10 @@ pub const PREFIX: &str = "/_hearth/code/";
 const LIFETIME_MS: u64 = 10 * 60 * 1_000;
 
 /// Signs and verifies the URLs from which clients download a function's code.
+#[derive(derive_more::Debug)]
+#[debug("CodeUrlSigner {{ .. }}")]
 pub struct CodeUrlSigner {
     key: Hmac<Sha256>,
-}
-
-impl fmt::Debug for CodeUrlSigner {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CodeUrlSigner").finish_non_exhaustive()
-    }
 }
 
 /// The content of a valid URL.

@@ -1,6 +1,5 @@
 //! A running invocation with a response that can be read while the function writes it.
 
-use std::fmt;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
@@ -17,6 +16,8 @@ use crate::part::LambdaComponents;
 pub type InvocationResult = Result<InvokeOutcome, ApiError>;
 
 /// A running invocation. Dropping it cancels the invocation.
+#[derive(derive_more::Debug)]
+#[debug("RunningInvocation {{ .. }}")]
 pub struct RunningInvocation {
     /// The invocation's future, until it has completed.
     run: Option<BoxFuture<'static, InvocationResult>>,
@@ -27,12 +28,6 @@ pub struct RunningInvocation {
     end: Option<InvocationResult>,
     /// The invocation's slot among the requests in flight.
     _share: BudgetShare,
-}
-
-impl fmt::Debug for RunningInvocation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RunningInvocation").finish_non_exhaustive()
-    }
 }
 
 impl RunningInvocation {

@@ -7,7 +7,6 @@ mod ballast;
 pub(crate) mod usage;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -47,7 +46,8 @@ pub(crate) enum SpaceError {
 }
 
 /// The disk space of the servers in one process. Clones share it.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Space {{ .. }}")]
 pub struct Space(Arc<Inner>);
 
 /// Fails with a message if the disk has no room for this many more bytes.
@@ -101,12 +101,6 @@ impl Ledger {
         }
         check_disk(needed).map_err(SpaceError::Disk)?;
         Err(SpaceError::Share)
-    }
-}
-
-impl fmt::Debug for Space {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Space").finish_non_exhaustive()
     }
 }
 

@@ -24,18 +24,14 @@ const SOURCE_IDENTITY_CLAIM: &str = "https://aws.amazon.com/source_identity";
 const ROLES_CLAIM: &str = "https://aws.amazon.com/roles";
 
 /// A parsed token. Nothing in it is trustworthy before its signature is verified.
+#[derive(derive_more::Debug)]
+#[debug("IdentityToken {{ .. }}")]
 pub struct IdentityToken<'a> {
     header: Value,
     claims: Value,
     /// The encoded header and claims, which the signature covers.
     message: &'a str,
     signature: &'a str,
-}
-
-impl std::fmt::Debug for IdentityToken<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("IdentityToken").finish_non_exhaustive()
-    }
 }
 
 pub(crate) fn invalid(text: impl Into<String>) -> ApiError {

@@ -1,6 +1,5 @@
 //! The credentials of functions' roles, which the controllers send with the functions.
 
-use std::fmt;
 use std::sync::Arc;
 
 use hearth_core::ids::VersionKey;
@@ -11,7 +10,8 @@ use super::{Catalog, FunctionKey, State, function_of};
 use crate::pool::identity::TokenFile;
 
 /// The temporary credentials of a role.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("RoleCredentials {{ access_key_id: {access_key_id:?}, .. }}")]
 pub(crate) struct RoleCredentials {
     pub(crate) access_key_id: String,
     pub(crate) secret_access_key: String,
@@ -22,14 +22,6 @@ pub(crate) struct RoleCredentials {
     pub(crate) identity_token: String,
     /// The token file that sandboxes see, once it is written.
     pub(crate) file: OnceCell<TokenFile>,
-}
-
-impl fmt::Debug for RoleCredentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RoleCredentials")
-            .field("access_key_id", &self.access_key_id)
-            .finish_non_exhaustive()
-    }
 }
 
 impl Catalog {

@@ -102,7 +102,8 @@ pub(crate) struct CodeStore {
     state: Mutex<State>,
 }
 
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("State {{ ready: {:?}, making: {:?}, bytes: {bytes:?} }}", self.ready.len(), self.building.len())]
 struct State {
     /// The finished trees by key. Every sandbox start takes this lock, so no disk access happens
     /// under it. A tree is renamed into place before it is added here, and moved away after it is
@@ -114,16 +115,6 @@ struct State {
     /// A counter that increases with each use of a tree. An entry records the counter's value when
     /// it is used, so the entry with the smallest value is the least recently used.
     uses: u64,
-}
-
-impl std::fmt::Debug for State {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("State")
-            .field("ready", &self.ready.len())
-            .field("making", &self.building.len())
-            .field("bytes", &self.bytes)
-            .finish()
-    }
 }
 
 struct CacheEntry {

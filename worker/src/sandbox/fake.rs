@@ -4,10 +4,10 @@
 //! wait, kill on drop, and frozen scripts that pause. It isolates nothing.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::{fmt, io};
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -124,6 +124,8 @@ impl FakeRuntimeApi {
 }
 
 /// A driver for fake sandboxes that all run one script.
+#[derive(derive_more::Debug)]
+#[debug("FakeDriver {{ running: {running:?}, .. }}")]
 pub struct FakeDriver {
     script: Arc<Script>,
     limit: usize,
@@ -135,14 +137,6 @@ struct RunningSandboxes {
     closed: bool,
     next: u64,
     sandboxes: BTreeMap<u64, (watch::Sender<bool>, Arc<FakeMemory>)>,
-}
-
-impl fmt::Debug for FakeDriver {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FakeDriver")
-            .field("running", &self.running)
-            .finish_non_exhaustive()
-    }
 }
 
 impl FakeDriver {

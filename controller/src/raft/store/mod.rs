@@ -25,7 +25,7 @@ mod sled_engine;
 mod torn;
 mod writer;
 
-use std::fmt::{self, Debug};
+use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
@@ -62,7 +62,8 @@ const SNAPSHOT_WAIT: Duration = Duration::from_secs(30);
 pub(super) type DurableSnapshot = Option<watch::Receiver<Option<u64>>>;
 
 /// The log store. Clones share the log.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("LogStore {{ state: {:?}, .. }}", *self.shared.state())]
 pub(super) struct LogStore {
     shared: Arc<LogStoreInner>,
     queue: mpsc::Sender<WriteOp>,
@@ -85,14 +86,6 @@ struct LogStoreState {
     committed: Option<LogId>,
     last: Option<LogId>,
     cache: EntryCache,
-}
-
-impl Debug for LogStore {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LogStore")
-            .field("state", &*self.shared.state())
-            .finish_non_exhaustive()
-    }
 }
 
 impl LogStoreInner {

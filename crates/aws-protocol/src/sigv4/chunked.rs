@@ -10,8 +10,6 @@
 //! \r\n
 //! ```
 
-use std::fmt;
-
 use bytes::{Buf as _, Bytes};
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
@@ -33,6 +31,8 @@ const LINE_MAX_BYTES: usize = 4_096;
 const CHUNK_MAX_BYTES: u64 = 1 << 30;
 
 /// Decodes a chunked body. It returns the content, and checks the signature of each chunk.
+#[derive(derive_more::Debug)]
+#[debug("ChunkDecoder {{ is_signed: {:?}, .. }}", self.signer.is_some())]
 pub struct ChunkDecoder {
     signer: Option<ChunkSigner>,
     state: State,
@@ -63,15 +63,6 @@ enum State {
     Separator,
     Trailers,
     End,
-}
-
-impl fmt::Debug for ChunkDecoder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut output = f.debug_struct("ChunkDecoder");
-        output
-            .field("is_signed", &self.signer.is_some())
-            .finish_non_exhaustive()
-    }
 }
 
 /// Interprets the value of `x-amz-content-sha256`. Returns `None` if the body is not chunked, and

@@ -1,7 +1,6 @@
 //! Signing keys. They are derived from a secret, a date, a region and a service. They are cached,
 //! because a derivation takes four HMACs and a client uses one key all day.
 
-use std::fmt;
 use std::sync::Arc;
 
 use hearth_bounded::cache::Cache;
@@ -11,7 +10,8 @@ use sha2::Sha256;
 use super::{SecretKey, TERMINATOR};
 
 /// The scope of a signing key: `<date>/<region>/<service>`.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, derive_more::Display)]
+#[display("{date}/{region}/{service}/{TERMINATOR}")]
 pub(super) struct KeyScope<'a> {
     /// The date: `YYYYMMDD`.
     pub(super) date: &'a str,
@@ -19,26 +19,11 @@ pub(super) struct KeyScope<'a> {
     pub(super) service: &'a str,
 }
 
-impl fmt::Display for KeyScope<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}/{}/{}/{TERMINATOR}",
-            self.date, self.region, self.service
-        )
-    }
-}
-
 /// A SigV4 signing key, stored as an initialized HMAC-SHA256 state, which saves a third of the work
 /// for each signature. Its Debug output does not show the key.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("SigningKey(***)")]
 pub(super) struct SigningKey(Hmac<Sha256>);
-
-impl fmt::Debug for SigningKey {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("SigningKey(***)")
-    }
-}
 
 impl SigningKey {
     fn new(key: &[u8]) -> Self {

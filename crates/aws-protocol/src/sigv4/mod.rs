@@ -12,8 +12,6 @@ mod key;
 mod sign;
 mod verify;
 
-use std::fmt;
-
 use sha2::{Digest as _, Sha256};
 
 pub use self::authorization::claimed_service;
@@ -38,7 +36,8 @@ pub fn digest(body: &[u8]) -> BodyDigest {
 }
 
 /// A secret access key. Its Debug form does not show it.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("SecretKey(***)")]
 pub struct SecretKey(String);
 
 impl SecretKey {
@@ -51,14 +50,9 @@ impl SecretKey {
     }
 }
 
-impl fmt::Debug for SecretKey {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("SecretKey(***)")
-    }
-}
-
 /// The credentials with which a request was signed, as the request presents them.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Identity {{ access_key_id: {access_key_id:?}, has_session_token: {:?}, region: {region:?} }}", self.session_token.is_some())]
 pub struct Identity {
     pub access_key_id: String,
     /// The session token of temporary credentials, as the client sent it. The callback that looks
@@ -66,17 +60,6 @@ pub struct Identity {
     pub session_token: Option<String>,
     /// The region of the credential scope.
     pub region: String,
-}
-
-impl fmt::Debug for Identity {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("Identity")
-            .field("access_key_id", &self.access_key_id)
-            .field("has_session_token", &self.session_token.is_some())
-            .field("region", &self.region)
-            .finish()
-    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,6 @@
 //! Verifies a signature in two steps: `begin` checks the head, and `finish` checks the digest of
 //! the body.
 
-use std::fmt;
-
 use http::request::Parts;
 use subtle::ConstantTimeEq as _;
 use time::{Duration, OffsetDateTime};
@@ -42,21 +40,13 @@ pub struct Verifier {
 }
 
 /// A request whose head is valid and whose body has not been verified yet.
+#[derive(derive_more::Debug)]
 #[must_use = "nothing is verified until finish() has seen the body's digest"]
+// Omits the signed headers, because they contain session tokens.
+#[debug("PendingVerification {{ claimed: {identity:?}, is_signature_checked: {:?}, .. }}", self.is_signature_checked())]
 pub struct PendingVerification {
     identity: Identity,
     body: BodyCheck,
-}
-
-impl fmt::Debug for PendingVerification {
-    /// Omits the signed headers, because they contain session tokens.
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("PendingVerification")
-            .field("claimed", &self.identity)
-            .field("is_signature_checked", &self.is_signature_checked())
-            .finish_non_exhaustive()
-    }
 }
 
 /// Describes how to read a request body that is forwarded as it arrives, without buffering.

@@ -85,8 +85,9 @@ impl DocumentContent {
 }
 
 /// Raw JSON that the store keeps without interpreting it.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, derive_more::Debug)]
 #[serde(transparent)]
+#[debug("{} bytes of JSON", self.len())]
 pub struct JsonBody(Arc<RawValue>);
 
 impl JsonBody {
@@ -124,12 +125,6 @@ impl PartialEq for JsonBody {
 }
 
 impl Eq for JsonBody {}
-
-impl fmt::Debug for JsonBody {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} bytes of JSON", self.len())
-    }
-}
 
 /// A text that never reaches a disk or a log in plaintext.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,6 @@
 //! IPv4 ranges and routes, in their usual text form.
 
 use core::net::Ipv4Addr;
-use std::fmt;
 use std::str::FromStr;
 
 use ipnet::Ipv4Net;
@@ -21,8 +20,11 @@ fn not_like(example: &'static str, text: &str) -> AddressError {
 }
 
 /// A network, such as `10.1.0.0/24`. The host bits are zero.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, derive_more::Display,
+)]
 #[serde(try_from = "String", into = "String")]
+#[display("{_0}")]
 pub struct Cidr(Ipv4Net);
 
 impl Cidr {
@@ -80,12 +82,6 @@ impl FromStr for Cidr {
     }
 }
 
-impl fmt::Display for Cidr {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
 impl TryFrom<String> for Cidr {
     type Error = AddressError;
     fn try_from(text: String) -> Result<Self, AddressError> {
@@ -100,7 +96,8 @@ impl From<Cidr> for String {
 }
 
 /// A range of consecutive addresses, such as `10.1.0.128-10.1.0.254`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
+#[display("{first}-{last}")]
 pub struct AddressRange {
     pub first: Ipv4Addr,
     /// The last address. It belongs to the range.
@@ -137,14 +134,9 @@ impl FromStr for AddressRange {
     }
 }
 
-impl fmt::Display for AddressRange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.first, self.last)
-    }
-}
-
 /// A route, such as `10.2.0.0/16=10.1.0.1`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
+#[display("{to}={via}")]
 pub struct Route {
     /// The destination.
     pub to: Cidr,
@@ -161,11 +153,5 @@ impl FromStr for Route {
             Some(Self { to, via })
         };
         read().ok_or_else(|| not_like("10.2.0.0/16=10.1.0.1", text))
-    }
-}
-
-impl fmt::Display for Route {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}={}", self.to, self.via)
     }
 }

@@ -3,7 +3,6 @@
 //! The key is derived from the cluster key, and the certificate is signed deterministically.
 //! So all gateways have the same CA, byte for byte, without storing it.
 
-use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -52,18 +51,14 @@ impl rcgen::SigningKey for DeterministicKey {
 }
 
 /// A name-constrained CA with its private key.
+#[derive(derive_more::Debug)]
+#[debug("EndpointCa({domains:?})")]
 pub struct EndpointCa {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
     domains: Vec<String>,
     /// The permitted IP addresses besides those of loopback.
     addresses: Vec<IpAddr>,
-}
-
-impl fmt::Debug for EndpointCa {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("EndpointCa").field(&self.domains).finish()
-    }
 }
 
 impl EndpointCa {

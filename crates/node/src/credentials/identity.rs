@@ -7,8 +7,6 @@
 //!
 //! The claims of a token are not decided here.
 
-use std::fmt;
-
 use aws_lc_rs::agreement::{ECDH_P256, PrivateKey};
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::rand::SystemRandom;
@@ -29,17 +27,11 @@ const COORDINATE_BYTES: usize = 32;
 const CANDIDATES: u32 = 8;
 
 /// A key that signs identity tokens.
+#[derive(derive_more::Debug)]
+#[debug("IdentityKey({:?})", self.public.kid)]
 pub struct IdentityKey {
     pair: EcdsaKeyPair,
     public: PublicKey,
-}
-
-impl fmt::Debug for IdentityKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("IdentityKey")
-            .field(&self.public.kid)
-            .finish()
-    }
 }
 
 /// The public key that checks a signature, as a JSON Web Key (RFC 7517).

@@ -19,7 +19,8 @@ const KEY_ID_CHARS: usize = 16;
 const SECRET_BYTES: usize = 30;
 
 /// The content of a session token.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("Session {{ account: {account:?}, owner: {owner:?}, expires_ms: {expires_ms:?}, .. }}")]
 pub struct Session {
     /// The account's id.
     pub account: String,
@@ -34,16 +35,6 @@ pub struct Session {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub root_key_id: Option<String>,
     secret: String,
-}
-
-impl fmt::Debug for Session {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Session")
-            .field("account", &self.account)
-            .field("owner", &self.owner)
-            .field("expires_ms", &self.expires_ms)
-            .finish_non_exhaustive()
-    }
 }
 
 /// The identity that a session belongs to. Users and roles are recorded with their unique id, so

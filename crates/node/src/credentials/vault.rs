@@ -1,8 +1,6 @@
 //! Authenticated encryption (AES-256-GCM) with keys that several nodes share. Each ciphertext is
 //! bound to a purpose string, and may be stored on any disk.
 
-use std::fmt;
-
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -20,13 +18,9 @@ struct VaultKey {
 }
 
 /// A list of encryption keys. The first key is used to encrypt, and any of them can decrypt.
+#[derive(derive_more::Debug)]
+#[debug("Vault {{ .. }}")]
 pub struct Vault(Vec<VaultKey>);
-
-impl fmt::Debug for Vault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Vault").finish_non_exhaustive()
-    }
-}
 
 pub(crate) fn derived(secret: &str, cluster_id: &str, what: &str) -> [u8; 32] {
     let mut mac =

@@ -4,7 +4,6 @@
 //! Authentication is in `crate::tls`. Where there is no TLS, the header only protects from
 //! mistakes, such as a reused address or a wrong configuration.
 
-use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
@@ -140,18 +139,11 @@ impl<S> Layer<S> for ClusterIdCheckLayer {
 
 /// A service that rejects peers before it reads their messages. A peer of another cluster gets
 /// FAILED_PRECONDITION, and a peer of a wrong role gets PERMISSION_DENIED.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("CheckClusterId {{ identity: {identity:?}, .. }}")]
 pub struct ClusterIdCheckService<S> {
     inner: S,
     identity: ClusterIdentity,
-}
-
-impl<S> fmt::Debug for ClusterIdCheckService<S> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CheckClusterId")
-            .field("identity", &self.identity)
-            .finish_non_exhaustive()
-    }
 }
 
 impl<S> Service<http::Request<Body>> for ClusterIdCheckService<S>

@@ -4,7 +4,6 @@
 //! The right to request a certificate is checked in the controllers' service and in `hearth ca`.
 //! Signed certificates are checked in `verify.rs`.
 
-use std::fmt;
 use std::time::Duration;
 
 use rcgen::{
@@ -51,17 +50,11 @@ fn sign_error(error: rcgen::Error) -> AuthorityError {
 }
 
 /// A CA with its private key.
+#[derive(derive_more::Debug)]
+#[debug("CertificateAuthority {{ fingerprint: {:?}, .. }}", self.fingerprint())]
 pub struct CertificateAuthority {
     certificate: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
-}
-
-impl fmt::Debug for CertificateAuthority {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CertificateAuthority")
-            .field("fingerprint", &self.fingerprint())
-            .finish_non_exhaustive()
-    }
 }
 
 fn moment(unix_ms: u64) -> OffsetDateTime {

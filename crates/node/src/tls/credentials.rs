@@ -2,8 +2,8 @@
 //!
 //! The trust in a certificate is checked in `verify.rs`.
 
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fmt, io};
 
 use base64::Engine as _;
 use rustls::pki_types::pem::PemObject as _;
@@ -68,7 +68,8 @@ pub enum CredentialsError {
 }
 
 /// A private key as PEM. Its Debug does not show it.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("KeyPem(***)")]
 pub struct KeyPem(String);
 
 impl KeyPem {
@@ -97,12 +98,6 @@ impl KeyPem {
     /// Writes the key to a file that only its owner can read.
     pub fn save(&self, path: &Path) -> Result<(), CredentialsError> {
         save_file(path, &self.0, 0o600)
-    }
-}
-
-impl fmt::Debug for KeyPem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("KeyPem(***)")
     }
 }
 

@@ -107,6 +107,8 @@ impl fmt::Debug for Tls {
 }
 
 /// The state that all connections of a node share.
+#[derive(derive_more::Debug)]
+#[debug("TlsInner {{ name: {name:?}, .. }}")]
 struct TlsInner {
     name: NodeName,
     clock: SharedClock,
@@ -118,14 +120,6 @@ struct TlsInner {
     /// The peers whose connections are rejected or closed, both callers and servers.
     revoked: ArcSwap<BTreeSet<NodeName>>,
     complaints: PeerErrorLog,
-}
-
-impl fmt::Debug for TlsInner {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TlsInner")
-            .field("name", &self.name)
-            .finish_non_exhaustive()
-    }
 }
 
 /// The credentials and settings of new connections.

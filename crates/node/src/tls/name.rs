@@ -79,7 +79,8 @@ impl FromStr for NodeRole {
 }
 
 /// The name of a node. It is unique among all clusters with different ids.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{SCHEME}{cluster}/{role}/{id}")]
 pub struct NodeName {
     cluster: String,
     pub role: NodeRole,
@@ -104,13 +105,6 @@ impl NodeName {
     /// Returns the cluster's id.
     pub fn cluster(&self) -> &str {
         &self.cluster
-    }
-}
-
-impl fmt::Display for NodeName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { cluster, role, id } = self;
-        write!(f, "{SCHEME}{cluster}/{role}/{id}")
     }
 }
 

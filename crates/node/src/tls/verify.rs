@@ -3,7 +3,6 @@
 //!
 //! The calls that a trusted role may make are in `access.rs`.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,7 +28,8 @@ pub enum Trust {
 }
 
 /// Verifies the certificates of one kind of peer.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Verifier {{ cluster: {cluster:?}, role: {role:?}, .. }}")]
 pub struct Verifier {
     trust: Trust,
     cluster: String,
@@ -37,15 +37,6 @@ pub struct Verifier {
     /// server, because callers' roles are checked at each call.
     role: Option<NodeRole>,
     provider: Arc<CryptoProvider>,
-}
-
-impl fmt::Debug for Verifier {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Verifier")
-            .field("cluster", &self.cluster)
-            .field("role", &self.role)
-            .finish_non_exhaustive()
-    }
 }
 
 impl Verifier {

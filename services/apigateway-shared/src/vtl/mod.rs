@@ -28,7 +28,6 @@ mod syntax;
 mod value;
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use hearth_core::bounded::{LimitExceeded, memory_limit};
 use serde_json::{Map, Value};
@@ -95,7 +94,8 @@ pub struct Overrides {
 }
 
 /// An error from parsing or rendering a template.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{message} at line {line}, column {column}")]
 pub struct TemplateError {
     /// The reason, without the position.
     pub message: String,
@@ -103,17 +103,6 @@ pub struct TemplateError {
     pub line: usize,
     /// The column in characters, 1-based.
     pub column: usize,
-}
-
-impl fmt::Display for TemplateError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            message,
-            line,
-            column,
-        } = self;
-        write!(f, "{message} at line {line}, column {column}")
-    }
 }
 
 impl std::error::Error for TemplateError {}

@@ -17,17 +17,13 @@ const TEXT_MAX: usize = 256 << 10;
 type FunctionImpl = for<'a> fn(&[Value<'a>]) -> Value<'a>;
 
 /// A scalar function.
+#[derive(derive_more::Debug)]
+#[debug("{name}")]
 pub(super) struct QueryFunction {
     pub(super) name: &'static str,
     /// The minimum and maximum number of arguments.
     pub(super) arguments: (usize, usize),
     pub(super) run: FunctionImpl,
-}
-
-impl std::fmt::Debug for QueryFunction {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.name)
-    }
 }
 
 const fn row(

@@ -39,16 +39,11 @@ const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_MAX: usize = 4;
 
 /// The running servers that a snapshot has to coordinate with.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("Frontends {{ .. }}")]
 pub(crate) struct Frontends {
     pub(crate) s3: Option<S3Frontend>,
     pub(crate) dynamodb: Option<JsonFrontend<Tables>>,
-}
-
-impl std::fmt::Debug for Frontends {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Frontends").finish_non_exhaustive()
-    }
 }
 
 /// Takes and sends backups, one at a time.

@@ -5,9 +5,9 @@
 //! reordered, and a file cannot be truncated.
 
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
-use std::{fmt, io};
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::error::Unspecified;
@@ -24,14 +24,9 @@ pub(super) const PIECE_BYTES: u64 = 4 * CHUNK_BYTES as u64;
 const PURPOSE: &str = "secret of files in buckets";
 
 /// A secret from which file keys are derived.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("FileSecret {{ .. }}")]
 pub(super) struct FileSecret([u8; 32]);
-
-impl fmt::Debug for FileSecret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FileSecret").finish_non_exhaustive()
-    }
-}
 
 fn failed(_: Unspecified) -> io::Error {
     io::Error::other("a file of an object cannot be encrypted or decrypted")

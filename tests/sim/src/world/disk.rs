@@ -5,11 +5,11 @@
 //! file, from a write that had not completed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, io};
 
 use hearth_controller::raft::storage::{
     Files, LogChange, LogEngine, LogKey, LogValues, StateChange, StateEngine, StateEntries,
@@ -121,14 +121,9 @@ impl State {
 }
 
 /// The disk. Clones share it, and it outlives the process that writes to it.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("SimDisk {{ .. }}")]
 pub(crate) struct SimDisk(Arc<Mutex<State>>);
-
-impl fmt::Debug for SimDisk {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SimDisk").finish_non_exhaustive()
-    }
-}
 
 impl SimDisk {
     pub(crate) fn new(seed: u64, sync_max_ms: u64) -> Self {

@@ -1,23 +1,19 @@
 //! Parts that a separate thread creates in advance, so that a cold start finds them ready.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::{fmt, io};
 
 use tokio::sync::{Mutex, mpsc};
 
 /// A bounded store of ready parts. The thread that fills the store exits when the store is dropped.
+#[derive(derive_more::Debug)]
+#[debug("PrebuiltPool {{ .. }}")]
 pub(crate) struct PrebuiltPool<T> {
     /// The queue of created parts and failures, each with the sequence number of its attempt.
     ready: Mutex<mpsc::Receiver<(u64, io::Result<T>)>>,
     /// The number of attempts started.
     attempts: Arc<AtomicU64>,
-}
-
-impl<T> fmt::Debug for PrebuiltPool<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PrebuiltPool").finish_non_exhaustive()
-    }
 }
 
 impl<T: Send + 'static> PrebuiltPool<T> {
