@@ -53,7 +53,7 @@ impl Operations {
         let request = self.environments.encrypt_request(request, &self.random);
         if has_plain_secret(&request) {
             let text = "The controllers have no key to encrypt secrets with. Set [environments] key in their options.";
-            return Err(Error::new(ErrorCode::InvalidParameterValue, text));
+            return Err(Error::invalid(text));
         }
         let owner = match &request {
             ControlRequest::QueryDocuments { account, .. } => Some(account.clone()),
@@ -92,12 +92,9 @@ impl Operations {
             match self.blobs.exists(digest).await {
                 Ok(true) => {}
                 Ok(false) => {
-                    return Err(Error::new(
-                        ErrorCode::InvalidParameterValue,
-                        format!(
-                            "The cluster has no code with the SHA-256 digest {digest}. Put the code first, then name it."
-                        ),
-                    ));
+                    return Err(Error::invalid(format!(
+                        "The cluster has no code with the SHA-256 digest {digest}. Put the code first, then name it."
+                    )));
                 }
                 Err(error) => {
                     tracing::warn!(%digest, %error, "the search for code failed");

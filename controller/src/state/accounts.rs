@@ -49,13 +49,10 @@ impl AccountLimits {
         // A decrease is always allowed, so that an account whose limit was lowered below its
         // reservations can still reduce them.
         if after > before && self.unreserved(after) < limits::UNRESERVED_MIN {
-            return Err(Error::new(
-                ErrorCode::InvalidParameterValue,
-                format!(
-                    "Specified {what} for function decreases account's UnreservedConcurrentExecution below its minimum value of [{}].",
-                    limits::UNRESERVED_MIN
-                ),
-            ));
+            return Err(Error::invalid(format!(
+                "Specified {what} for function decreases account's UnreservedConcurrentExecution below its minimum value of [{}].",
+                limits::UNRESERVED_MIN
+            )));
         }
         Ok(())
     }

@@ -126,7 +126,6 @@ impl DedupCache {
 
 #[cfg(test)]
 mod tests {
-    use hearth_core::ErrorCode;
 
     use super::*;
     use crate::state::command::{Command, SettleOutcome};
@@ -213,7 +212,7 @@ mod tests {
     #[test]
     fn of_a_long_rejection_the_beginning_is_kept() {
         let mut cached = DedupCache::default();
-        let long = Error::new(ErrorCode::InvalidParameterValue, "é".repeat(60_000));
+        let long = Error::invalid("é".repeat(60_000));
         cached.store("t", &Reply::Refused(long));
         let Some(Reply::Refused(error)) = cached.reply("t", &State::default()) else {
             panic!("it was refused");

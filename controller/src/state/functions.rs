@@ -371,7 +371,7 @@ pub(super) fn check_kind(function: &Function, code: &CodeRef) -> Result<()> {
         (PackageType::Zip, Some(_)) => image::IMAGE_FOR_ZIP,
         (PackageType::Image, None) => image::ZIP_FOR_IMAGE,
     };
-    Err(Error::new(ErrorCode::InvalidParameterValue, rejected))
+    Err(Error::invalid(rejected))
 }
 
 /// Rejects configuration changes that are invalid for this function. For example, a container image
@@ -383,16 +383,12 @@ pub(super) fn check_patch(function: &Function, patch: &ConfigPatch) -> Result<()
         .is_some_and(|layers| !layers.arns.is_empty());
     let is_for_archives = patch.runtime.is_some() || patch.handler.is_some() || has_layers;
     if function.latest.config.package_type == PackageType::Image && is_for_archives {
-        return Err(Error::new(
-            ErrorCode::InvalidParameterValue,
-            image::NOT_FOR_IMAGES,
-        ));
+        return Err(Error::invalid(image::NOT_FOR_IMAGES));
     }
     // A function may switch from one capacity provider to another, but a function that was created
     // without one cannot get one.
     if patch.provider().is_some() && function.latest.config.provider().is_none() {
-        return Err(Error::new(
-            ErrorCode::InvalidParameterValue,
+        return Err(Error::invalid(
             "CapacityProviderConfig isn't supported for Lambda Default functions.",
         ));
     }
@@ -450,10 +446,7 @@ pub(super) fn not_found(region: &str, account: &AccountId, name: &FunctionName) 
 
 pub(super) fn check_tags(tags: &BTreeMap<String, String>) -> Result<()> {
     if tags.len() > limits::TAGS_MAX {
-        return Err(Error::new(
-            ErrorCode::InvalidParameterValue,
-            "Number of tags exceeds resource tag limit.",
-        ));
+        return Err(Error::invalid("Number of tags exceeds resource tag limit."));
     }
     Ok(())
 }

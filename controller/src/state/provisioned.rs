@@ -14,10 +14,6 @@ use hearth_core::versions::{ProvisionedConcurrency, Scaling};
 use super::State;
 use super::published::VersionStamp;
 
-fn invalid(text: impl Into<String>) -> Error {
-    Error::new(ErrorCode::InvalidParameterValue, text)
-}
-
 fn conflict(text: impl Into<String>) -> Error {
     Error::new(ErrorCode::ResourceConflict, text)
 }
@@ -31,7 +27,7 @@ const ON_ALIAS: &str = "Version is pointed by a Provisioned Concurrency alias";
 /// concurrency.
 pub(super) fn check_reserved(reserved: Option<u32>, provisioned: u64) -> Result<()> {
     match reserved {
-        Some(reserved) if u64::from(reserved) < provisioned => Err(invalid(format!(
+        Some(reserved) if u64::from(reserved) < provisioned => Err(Error::invalid(format!(
             " ReservedConcurrentExecutions  {reserved} should not be lower than function's total provisioned concurrency [{provisioned}]."
         ))),
         Some(_) | None => Ok(()),
@@ -47,7 +43,7 @@ impl State {
             return Ok(());
         };
         let Version::Number(version) = version else {
-            return Err(invalid(UNPUBLISHED));
+            return Err(Error::invalid(UNPUBLISHED));
         };
         if function.version_named(Some(&own)) == Some(Version::Number(version)) {
             return Ok(());
@@ -90,7 +86,7 @@ impl State {
     ) -> Result<bool> {
         let version = self.check_qualifier(function, qualifier)?;
         let Version::Number(number) = version else {
-            return Err(invalid(UNPUBLISHED));
+            return Err(Error::invalid(UNPUBLISHED));
         };
         check_scaling(function, number, requested)?;
         self.check_amount(function, number, requested)?;
@@ -113,7 +109,7 @@ impl State {
         stamp: &VersionStamp<'_>,
     ) -> Result<bool> {
         if function.latest.config.provider().is_none() {
-            return Err(invalid(NO_PROVIDER));
+            return Err(Error::invalid(NO_PROVIDER));
         }
         self.check_version(function, Version::Number(version))?;
         let Scaling { min, max } = scaling.unwrap_or_default();
@@ -130,7 +126,7 @@ impl State {
         if let (Some(provisioned), Some(max)) = (provisioned.or(min), max)
             && provisioned > max
         {
-            return Err(invalid(format!(
+            return Err(Error::invalid(format!(
                 "MaxExecutionEnvironments ({max}) must not be less than the execution environments that are kept ({provisioned})."
             )));
         }
@@ -148,7 +144,7 @@ impl State {
             // With reserved concurrency, only the reservation limits the provisioned total, because
             // it is already excluded from the account's unreserved pool.
             return if total > u64::from(reserved) {
-                Err(invalid(
+                Err(Error::invalid(
                     "Requested Provisioned Concurrency should not be greater than the reservedConcurrentExecution for function",
                 ))
             } else {
@@ -158,7 +154,7 @@ impl State {
         let limits = self.limits_of(&function.account);
         let limit = limits.concurrency;
         if requested > limit {
-            return Err(invalid(format!(
+            return Err(Error::invalid(format!(
                 "Specified ConcurrentExecutions for function is greater than account's unreserved concurrency [{limit}]."
             )));
         }
@@ -222,7 +218,7 @@ fn check_single_config(function: &Function, qualifier: &Qualifier, version: u64)
             .get(alias)
             .is_some_and(|a| !a.weights.is_empty())
     {
-        return Err(invalid(
+        return Err(Error::invalid(
             "Alias with weights can not be used with Provisioned Concurrency",
         ));
     }

@@ -45,10 +45,6 @@ pub(super) fn settle(function: &mut Function, generation: u64, outcome: &SettleO
     }
 }
 
-fn invalid(text: impl Into<String>) -> Error {
-    Error::new(ErrorCode::InvalidParameterValue, text)
-}
-
 fn conflict(text: impl Into<String>) -> Error {
     Error::new(ErrorCode::ResourceConflict, text)
 }
@@ -230,9 +226,11 @@ impl State {
         }
         let current = function.latest.code.code_sha256();
         match code_sha256 {
-            Some(expected) if !expected.is_empty() && expected != current => Err(invalid(format!(
-                "CodeSHA256 ({expected}) is different from current CodeSHA256 in $LATEST ({current}). Please try again with the CodeSHA256 in $LATEST."
-            ))),
+            Some(expected) if !expected.is_empty() && expected != current => {
+                Err(Error::invalid(format!(
+                    "CodeSHA256 ({expected}) is different from current CodeSHA256 in $LATEST ({current}). Please try again with the CodeSHA256 in $LATEST."
+                )))
+            }
             Some(_) | None => Ok(()),
         }
     }
@@ -352,18 +350,18 @@ impl State {
         weights: &BTreeMap<u64, Weight>,
     ) -> Result<()> {
         if weights.len() > 1 {
-            return Err(invalid(
+            return Err(Error::invalid(
                 "Number of items in AdditionalVersionWeights cannot be greater than 1",
             ));
         }
         for weighted in weights.keys() {
             if version == Version::Number(*weighted) {
-                return Err(invalid(format!(
+                return Err(Error::invalid(format!(
                     "Invalid function version {version}. Function version {version} is already included in routing configuration."
                 )));
             }
             if version == Version::Latest {
-                return Err(invalid(
+                return Err(Error::invalid(
                     "$LATEST is not supported for an alias pointing to more than 1 version",
                 ));
             }

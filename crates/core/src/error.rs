@@ -78,6 +78,10 @@ impl Error {
             reason: None,
         }
     }
+    /// Creates an [`ErrorCode::InvalidParameterValue`].
+    pub fn invalid(message: impl Into<String>) -> Self {
+        Self::new(ErrorCode::InvalidParameterValue, message)
+    }
     /// Whether the error guarantees that the request had no effect, and a retry may succeed.
     pub fn is_not_done(&self) -> bool {
         self.code == ErrorCode::Unavailable

@@ -293,7 +293,7 @@ impl LayerVersion {
             ));
         }
         if statements.len() >= STATEMENTS_MAX {
-            return Err(invalid(format!(
+            return Err(Error::invalid(format!(
                 "A layer version's policy has at most {STATEMENTS_MAX} statements."
             )));
         }
@@ -334,7 +334,7 @@ pub fn resolve<'a>(
     arns: &[String],
     mut find: impl FnMut(&LayerArn) -> Result<&'a LayerVersion>,
 ) -> Result<Vec<CodeRef>> {
-    let reject = |text: String| Err(invalid(text));
+    let reject = |text: String| Err(Error::invalid(text));
     let mut named: Vec<LayerArn> = Vec::new();
     let mut found = Vec::new();
     for text in arns {
@@ -368,16 +368,14 @@ pub fn check_unpacked(code: &CodeRef, layers: &[CodeRef]) -> Result<()> {
     if layers.is_empty() || taken.saturating_add(code.unpacked_bytes) <= UNZIPPED_MAX_BYTES {
         return Ok(());
     }
-    Err(invalid(match UNZIPPED_MAX_BYTES.checked_sub(taken) {
-        Some(left) => format!("Unzipped size must be smaller than {left} bytes"),
-        None => {
-            format!("Layers consume more than the available size of {UNZIPPED_MAX_BYTES} bytes")
-        }
-    }))
-}
-
-fn invalid(text: impl Into<String>) -> Error {
-    Error::new(ErrorCode::InvalidParameterValue, text)
+    Err(Error::invalid(
+        match UNZIPPED_MAX_BYTES.checked_sub(taken) {
+            Some(left) => format!("Unzipped size must be smaller than {left} bytes"),
+            None => {
+                format!("Layers consume more than the available size of {UNZIPPED_MAX_BYTES} bytes")
+            }
+        },
+    ))
 }
 
 #[cfg(test)]

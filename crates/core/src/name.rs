@@ -138,12 +138,9 @@ impl FunctionRef {
     /// pattern in the Lambda API model.
     pub fn resolve(text: &str, qualifier: Option<&str>, scope: &NameScope) -> Result<Self, Error> {
         let invalid = || {
-            Error::new(
-                ErrorCode::InvalidParameterValue,
-                format!(
-                    "1 validation error detected: Value '{text}' at 'functionName' failed to satisfy constraint: Member must be a function name, a partial ARN or an ARN"
-                ),
-            )
+            Error::invalid(format!(
+                "1 validation error detected: Value '{text}' at 'functionName' failed to satisfy constraint: Member must be a function name, a partial ARN or an ARN"
+            ))
         };
         let parts: Vec<&str> = text.split(':').collect();
         let (region, account, rest) = locate(&parts);
@@ -167,8 +164,7 @@ impl FunctionRef {
         };
         let qualifier = match (inner, qualifier) {
             (Some(a), Some(b)) if a != b => {
-                return Err(Error::new(
-                    ErrorCode::InvalidParameterValue,
+                return Err(Error::invalid(
                     "The derived qualifier from the function name does not match the specified qualifier.",
                 ));
             }

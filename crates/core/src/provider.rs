@@ -105,12 +105,9 @@ impl CapacityProvider {
 pub fn check_selector(fields: &ModelFields) -> Result<()> {
     let bytes = Selector::of(fields).metadata_bytes();
     if bytes > SELECTOR_MAX_BYTES {
-        return Err(Error::new(
-            ErrorCode::InvalidParameterValue,
-            format!(
-                "ExplicitTags and InstanceRequirements take {bytes} bytes together, at most {SELECTOR_MAX_BYTES} are kept. Select workers by fewer labels, or by patterns of instance types."
-            ),
-        ));
+        return Err(Error::invalid(format!(
+            "ExplicitTags and InstanceRequirements take {bytes} bytes together, at most {SELECTOR_MAX_BYTES} are kept. Select workers by fewer labels, or by patterns of instance types."
+        )));
     }
     Ok(())
 }
@@ -146,13 +143,13 @@ fn check(members: &ModelFields) -> Result<()> {
     let scaling: Map<String, Value> = members.get(SCALING).unwrap_or_default();
     let is_auto = scaling.get(MODE).is_some_and(|mode| mode == AUTO);
     if is_auto && scaling.contains_key(POLICIES) {
-        return Err(invalid(
+        return Err(Error::invalid(
             "A scaling policy can't be specified when the scalingMode is set to Auto",
         ));
     }
     let types: InstanceRequirements = members.get("InstanceRequirements").unwrap_or_default();
     if !types.allowed_instance_types.is_empty() && !types.excluded_instance_types.is_empty() {
-        return Err(invalid(
+        return Err(Error::invalid(
             "AllowedInstanceTypes and ExcludedInstanceTypes can't be specified at the same time.",
         ));
     }
@@ -160,7 +157,7 @@ fn check(members: &ModelFields) -> Result<()> {
     // Reject explicit tags without the mode `Explicit`. The user expects them to select workers,
     // but they would be ignored, so functions would run on all workers.
     if !tags.explicit_tags.is_empty() && !tags.is_explicit() {
-        return Err(invalid(
+        return Err(Error::invalid(
             "ExplicitTags can be specified only when the Mode of PropagateTags is Explicit.",
         ));
     }
@@ -322,7 +319,7 @@ pub fn own_provider<'a>(region: &str, account: &AccountId, arn: &'a str) -> Resu
                 "Cross-account pass capacity-provider is not allowed.",
             ))
         }
-        _ => Err(invalid("Capacity provider arn invalid")),
+        _ => Err(Error::invalid("Capacity provider arn invalid")),
     }
 }
 
@@ -335,10 +332,6 @@ pub fn provider_not_found(request: &str) -> Error {
             "Capacity provider not found: {request}. Check that the ARN is correct and the capacity provider exists in this Region."
         ),
     )
-}
-
-fn invalid(text: &str) -> Error {
-    Error::new(ErrorCode::InvalidParameterValue, text)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Error, ErrorCode, Result};
+use crate::error::{Error, Result};
 use crate::function::FunctionConfig;
 use crate::ids::IdError;
 
@@ -85,7 +85,7 @@ pub fn check_shared(isolates_tenants: bool, what: &str) -> Result<()> {
         return Ok(());
     }
     let text = format!("{what} is not supported for functions enabled with tenancy configuration.");
-    Err(Error::new(ErrorCode::InvalidParameterValue, text))
+    Err(Error::invalid(text))
 }
 
 /// Checks that an invocation names a tenant if and only if the function isolates tenants.
@@ -100,7 +100,7 @@ pub fn check(isolates_tenants: bool, tenant: Option<&TenantId>) -> Result<()> {
             "The invoked function is not enabled with tenancy configuration. Remove the tenant ID from your request and try again."
         }
     };
-    Err(Error::new(ErrorCode::InvalidParameterValue, text))
+    Err(Error::invalid(text))
 }
 
 #[cfg(test)]

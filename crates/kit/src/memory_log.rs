@@ -206,7 +206,7 @@ impl Messages for InMemoryPlatform {
         self.begin_call()?;
         if changes.len() > MESSAGE_CHANGES_MAX {
             let text = format!("more than {MESSAGE_CHANGES_MAX} at once");
-            return Err(Error::new(ErrorCode::InvalidParameterValue, text));
+            return Err(Error::invalid(text));
         }
         self.changed(changes.to_vec())
     }

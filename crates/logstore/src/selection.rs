@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use hearth_core::error::{Error, ErrorCode};
+use hearth_core::error::Error;
 use hearth_core::logs::ConstraintViolation;
 use hearth_core::logs::name::StreamName;
 
@@ -31,7 +31,7 @@ pub enum StreamsError {
 
 impl From<StreamsError> for Error {
     fn from(error: StreamsError) -> Self {
-        Self::new(ErrorCode::InvalidParameterValue, error.to_string())
+        Self::invalid(error.to_string())
     }
 }
 

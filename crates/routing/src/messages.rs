@@ -368,7 +368,7 @@ fn rejection_error(status: &Status) -> Error {
     match status.code() {
         Code::AlreadyExists => Error::new(ErrorCode::AlreadyExists, status.message()),
         Code::ResourceExhausted => Error::new(ErrorCode::Throttled, status.message()),
-        Code::InvalidArgument => Error::new(ErrorCode::InvalidParameterValue, status.message()),
+        Code::InvalidArgument => Error::invalid(status.message()),
         Code::Internal => Error::new(ErrorCode::Internal, status.message()),
         _ => from_status(status),
     }

@@ -6,7 +6,7 @@ use hearth_aws_protocol::Timestamp;
 use hearth_core::metrics::{MINUTE_S, Metric, NO_UNIT, Point, Stats};
 use hearth_kit::{Context, Error};
 
-use crate::model::{Dimension, MetricDatum, PutMetricDataInput, codes};
+use crate::model::{Dimension, MetricDatum, PutMetricDataInput};
 use crate::{invalid_combination, invalid_value, missing, seconds, store};
 
 /// "Each PutMetricData request [...] can include no more than 1000 different metrics."
@@ -144,7 +144,7 @@ fn of_values(member_path: &str, values: &[f64], counts: Option<&[f64]>) -> Resul
         let text = format!(
             "The parameters {member_path}.Values and {member_path}.Counts must be of the same size."
         );
-        return Err(Error::new(codes::INVALID_PARAMETER_VALUE, text));
+        return Err(invalid_value(text));
     }
     let mut all = Stats::default();
     for (index, value) in values.iter().enumerate() {

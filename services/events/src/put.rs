@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::event::{self, Event, EventOrigin};
 use crate::model::{
     PutEventsRequest, PutEventsRequestEntry, PutEventsResponse, PutEventsResultEntry,
-    TestEventPatternRequest, TestEventPatternResponse, codes,
+    TestEventPatternRequest, TestEventPatternResponse,
 };
 use crate::names::BusName;
 use crate::publish::{EventProvenance, publish};
@@ -137,7 +137,7 @@ pub(crate) async fn test_event_pattern(
     let needed = ["id", "account", "source", "time", "region", "detail-type"];
     if needed.iter().any(|name| event.get(*name).is_none()) {
         let text = "Parameter Event is not valid. Reason: the event needs the fields id, account, source, time, region and detail-type.";
-        return Err(Error::new(codes::VALIDATION, text));
+        return Err(validation(text));
     }
     let result = pattern.matches(&pattern::NormalizedEvent::from(&event));
     let result = result.map_err(|_| validation("The event is too large for this pattern."))?;

@@ -220,7 +220,7 @@ pub(crate) async fn list_tags(
 
 pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
     TagError::TooMany => Error::new(codes::LIMIT_EXCEEDED, "A Firehose has at most 50 tags."),
-    _ => Error::new(codes::INVALID_ARGUMENT, error.to_string()),
+    _ => invalid(error.to_string()),
 });
 
 /// Changes the tags of a stream.

@@ -14,8 +14,8 @@ use hearth_kit::{Context, DirectoryEntry};
 use crate::errors::not_known_yet;
 use crate::{
     ContextEntry, EvaluationResult, PermissionsBoundaryDecisionDetail, SimulateCustomPolicyRequest,
-    SimulatePolicyResponse, SimulatePrincipalPolicyRequest, Statement, codes, directory, page,
-    resource,
+    SimulatePolicyResponse, SimulatePrincipalPolicyRequest, Statement, codes, directory,
+    no_such_entity, page, resource,
 };
 
 /// The limit on the work of one simulation request, measured as the bytes of its policies times the
@@ -229,7 +229,7 @@ fn for_principal(cx: &Context, arn: &str) -> Result<Simulation, ApiError> {
     let record = record.filter(|record| !matches!(record.entity.key(), IamKey::Policy(_)));
     let record = record.ok_or_else(|| {
         let text = format!("The user, group or role {arn} cannot be found.");
-        ApiError::new(codes::NO_SUCH_ENTITY, text)
+        no_such_entity(text)
     })?;
     let (directory, account) = (directory(cx), cx.account());
     let records = directory

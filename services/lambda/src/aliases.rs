@@ -13,6 +13,7 @@ use hearth_kit::Context;
 
 use super::page;
 use crate::control::{change_versions, read};
+use crate::errors::invalid;
 use crate::names::unqualified;
 use crate::{
     AliasConfiguration, AliasRoutingConfiguration, CreateAliasRequest, DeleteAliasRequest,
@@ -172,8 +173,7 @@ fn weights(
     let sent = routing.and_then(|routing| routing.additional_version_weights);
     let mut weights = BTreeMap::new();
     for (text, share) in sent.unwrap_or_default() {
-        let weight = Weight::new(share)
-            .map_err(|error| ApiError::new(codes::INVALID_PARAMETER_VALUE, error.to_string()))?;
+        let weight = Weight::new(share).map_err(|error| invalid(error.to_string()))?;
         if let Version::Number(number) = version(cx, function, &text)? {
             weights.insert(number, weight);
         }

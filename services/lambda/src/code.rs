@@ -19,6 +19,7 @@ use zip::read::Config;
 use zip::unstable::read::ZipIterable;
 
 use crate::codes;
+use crate::errors::invalid;
 use crate::part::lambda;
 use crate::signature::{self, Profiles};
 
@@ -47,17 +48,13 @@ pub(super) async fn check(cx: &Context, zip: Bytes, permit: Slot) -> Result<Code
 }
 
 fn unreadable() -> ApiError {
-    ApiError::new(
-        codes::INVALID_PARAMETER_VALUE,
-        "Could not unzip uploaded file. Please check your file, then try to upload again.",
-    )
+    invalid("Could not unzip uploaded file. Please check your file, then try to upload again.")
 }
 
 fn too_large() -> ApiError {
-    ApiError::new(
-        codes::INVALID_PARAMETER_VALUE,
-        format!("Unzipped size must be smaller than {UNZIPPED_MAX_BYTES} bytes"),
-    )
+    invalid(format!(
+        "Unzipped size must be smaller than {UNZIPPED_MAX_BYTES} bytes"
+    ))
 }
 
 /// Rejects a zip archive with too many entries before `ZipArchive` loads them, because it holds all
@@ -84,10 +81,7 @@ fn examine(zip: &[u8], profiles: &Profiles, at: UnixTime) -> Result<CodeRef, Api
     check_directory(zip)?;
     let mut archive = zip::ZipArchive::new(Cursor::new(zip)).map_err(|_| unreadable())?;
     if archive.is_empty() {
-        return Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
-            "Uploaded file must be a non-empty zip",
-        ));
+        return Err(invalid("Uploaded file must be a non-empty zip"));
     }
     let mut unzipped = 0_u64;
     for index in 0..archive.len() {

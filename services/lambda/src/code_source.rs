@@ -15,9 +15,9 @@ use tracing::warn;
 
 use super::code;
 use super::errors::{api_error, unsupported};
-use crate::errors::too_busy;
+use crate::ThrottleReason;
+use crate::errors::{invalid, too_busy};
 use crate::part::lambda;
-use crate::{ThrottleReason, codes};
 
 /// How long a request waits for a permit to process its archive while other archives are being
 /// processed.
@@ -47,11 +47,10 @@ impl ArchiveMembers {
                 key,
                 version: self.version,
             }),
-            (Some(_), ..) => Err(ApiError::new(
-                codes::INVALID_PARAMETER_VALUE,
+            (Some(_), ..) => Err(invalid(
                 "Please do not provide other FunctionCode parameters when a ZipFile is provided.",
             )),
-            (None, ..) => Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, missing)),
+            (None, ..) => Err(invalid(missing)),
         }
     }
 }
@@ -180,12 +179,9 @@ async fn check(cx: &Context, object: ObjectName<'_>) -> Result<(), ApiError> {
 }
 
 fn s3_error(code: &str, message: &str) -> ApiError {
-    ApiError::new(
-        codes::INVALID_PARAMETER_VALUE,
-        format!(
-            "Error occurred while GetObject. S3 Error Code: {code}. S3 Error Message: {message}"
-        ),
-    )
+    invalid(format!(
+        "Error occurred while GetObject. S3 Error Code: {code}. S3 Error Message: {message}"
+    ))
 }
 
 fn denied(object: ObjectName<'_>, code: &str, message: &str) -> ApiError {
@@ -209,14 +205,12 @@ fn translate_s3_error(error: ServiceError, object: ObjectName<'_>) -> ApiError {
             s3_error(code, message)
         }
         ServiceError::BadKey { .. } => s3_error("NoSuchKey", "The specified key does not exist."),
-        ServiceError::NotConfigured { .. } => ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
-            format!("Code cannot be read from S3: {error}"),
-        ),
-        ServiceError::TooLarge { .. } => ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
-            format!("Unzipped size must be smaller than {UNZIPPED_MAX_BYTES} bytes"),
-        ),
+        ServiceError::NotConfigured { .. } => {
+            invalid(format!("Code cannot be read from S3: {error}"))
+        }
+        ServiceError::TooLarge { .. } => invalid(format!(
+            "Unzipped size must be smaller than {UNZIPPED_MAX_BYTES} bytes"
+        )),
         ServiceError::Rejected { .. }
         | ServiceError::BadArn { .. }
         | ServiceError::Foreign { .. }

@@ -12,8 +12,7 @@ use hearth_core::runtime::{RETIRED, RuntimeSubstitutes};
 use hearth_kit::Context;
 use serde_json::json;
 
-use crate::codes;
-use crate::errors::api_error;
+use crate::errors::{api_error, invalid};
 use crate::part::lambda;
 
 /// The start of AWS's message for a retired runtime.
@@ -25,12 +24,9 @@ fn substitute<'a>(
     runtime: &str,
 ) -> Result<Option<&'a str>, ApiError> {
     match substitutes.get(runtime) {
-        None if RETIRED.contains(&runtime) => Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
-            format!(
-                "{RETIRED_MESSAGE} {runtime} is no longer supported for creating or updating AWS Lambda functions. We recommend you use a supported runtime while creating or updating functions."
-            ),
-        )),
+        None if RETIRED.contains(&runtime) => Err(invalid(format!(
+            "{RETIRED_MESSAGE} {runtime} is no longer supported for creating or updating AWS Lambda functions. We recommend you use a supported runtime while creating or updating functions."
+        ))),
         found => Ok(found),
     }
 }
@@ -86,10 +82,7 @@ pub(crate) async fn check_architecture(
         return Ok(());
     }
     let message = architecture::no_workers_message(&required.architecture);
-    Err(ApiError::new(
-        codes::INVALID_PARAMETER_VALUE,
-        format!("{message} ({})", required.file),
-    ))
+    Err(invalid(format!("{message} ({})", required.file)))
 }
 
 #[cfg(test)]

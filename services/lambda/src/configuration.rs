@@ -15,11 +15,12 @@ use serde_json::{Value, json};
 
 use super::dependent_members::{self, VPC};
 use super::errors::{api_error, unsupported};
+use crate::errors::invalid;
 use crate::names::unsigned;
 use crate::{
     CapacityProviderConfig, CreateFunctionRequest, DeadLetterConfig, Environment, EphemeralStorage,
     FileSystemConfig, ImageConfig, LoggingConfig, SnapStart, TracingConfig,
-    UpdateFunctionConfigurationRequest, codes,
+    UpdateFunctionConfigurationRequest,
 };
 
 /// The reserved environment variables, which the runtime sets. Source: "Defined runtime environment
@@ -241,16 +242,12 @@ fn check_package(input: &CreateFunctionRequest) -> Result<(), ApiError> {
             .as_ref()
             .is_some_and(|layers| !layers.is_empty());
         if input.runtime.is_some() || input.handler.is_some() || has_layers {
-            return Err(ApiError::new(
-                codes::INVALID_PARAMETER_VALUE,
-                NOT_FOR_IMAGES,
-            ));
+            return Err(invalid(NOT_FOR_IMAGES));
         }
         return Ok(());
     }
     if input.runtime.is_none() || input.handler.is_none() {
-        return Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
+        return Err(invalid(
             "Runtime and Handler are mandatory parameters for functions created with deployment packages.",
         ));
     }
@@ -271,8 +268,7 @@ fn package_type(input: &CreateFunctionRequest) -> PackageType {
 pub(super) fn check_image_config(package_type: PackageType) -> Result<(), ApiError> {
     match package_type {
         PackageType::Image => Ok(()),
-        PackageType::Zip => Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
+        PackageType::Zip => Err(invalid(
             "Please don't provide ImageConfig when the intended function PackageType is Zip.",
         )),
     }
@@ -281,10 +277,9 @@ pub(super) fn check_image_config(package_type: PackageType) -> Result<(), ApiErr
 /// Checks the number of a function's layers. Whether they exist is checked later.
 fn check_layers(layers: Option<&[String]>) -> Result<(), ApiError> {
     if layers.is_some_and(|layers| layers.len() > LAYERS_MAX) {
-        return Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
-            format!("Cannot reference more than {LAYERS_MAX} layers."),
-        ));
+        return Err(invalid(format!(
+            "Cannot reference more than {LAYERS_MAX} layers."
+        )));
     }
     Ok(())
 }
@@ -302,12 +297,9 @@ fn check_dead_letter(config: Option<&DeadLetterConfig>) -> Result<(), ApiError> 
     if takes_any && !arn.ends_with(".fifo") {
         return Ok(());
     }
-    Err(ApiError::new(
-        codes::INVALID_PARAMETER_VALUE,
-        format!(
-            "Invalid dead letter ARN: {arn} is neither a standard SQS queue nor a standard SNS topic."
-        ),
-    ))
+    Err(invalid(format!(
+        "Invalid dead letter ARN: {arn} is neither a standard SQS queue nor a standard SNS topic."
+    )))
 }
 
 /// Rejects a request that sets one of these unsupported members. They cannot simply be stored and
@@ -365,8 +357,7 @@ fn check_texts(handler: Option<&str>, image: Option<&ImageConfig>) -> Result<(),
     let directory = image.and_then(|image| image.working_directory.as_deref());
     let mut texts = listed.map(String::as_str).chain(handler).chain(directory);
     if texts.any(|text| text.contains('\0')) {
-        return Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
+        return Err(invalid(
             "Handler and ImageConfig must not contain NUL characters.",
         ));
     }
@@ -378,12 +369,9 @@ fn environment(sent: Option<Environment>) -> Result<Option<BTreeMap<String, Stri
     let variables = sent.variables.unwrap_or_default();
     crate::rules::check_environment_size(&variables, ENVIRONMENT_MAX_BYTES)?;
     if let Some((name, _)) = variables.iter().find(|(_, value)| value.contains('\0')) {
-        return Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
-            format!(
-                "Lambda was unable to configure your environment variables because the value of {name} contains a NUL character."
-            ),
-        ));
+        return Err(invalid(format!(
+            "Lambda was unable to configure your environment variables because the value of {name} contains a NUL character."
+        )));
     }
     let reserved: Vec<&str> = RESERVED_VARIABLES
         .into_iter()
@@ -392,13 +380,10 @@ fn environment(sent: Option<Environment>) -> Result<Option<BTreeMap<String, Stri
     if reserved.is_empty() {
         return Ok(Some(variables));
     }
-    Err(ApiError::new(
-        codes::INVALID_PARAMETER_VALUE,
-        format!(
-            "Lambda was unable to configure your environment variables because the environment variables you have provided contains reserved keys that are currently not supported for modification. Reserved keys used in this request: {}",
-            reserved.join(", ")
-        ),
-    ))
+    Err(invalid(format!(
+        "Lambda was unable to configure your environment variables because the environment variables you have provided contains reserved keys that are currently not supported for modification. Reserved keys used in this request: {}",
+        reserved.join(", ")
+    )))
 }
 
 #[cfg(test)]

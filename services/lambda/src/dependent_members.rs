@@ -7,7 +7,8 @@ use hearth_core::function::{ConfigPatch, FunctionConfig};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::{FileSystemConfig, LoggingConfig, SnapStart, VpcConfig, codes};
+use crate::errors::invalid;
+use crate::{FileSystemConfig, LoggingConfig, SnapStart, VpcConfig};
 
 pub(super) const VPC: &str = hearth_core::vpc::VpcConfig::MEMBER;
 const FILES: &str = "FileSystemConfigs";
@@ -98,19 +99,16 @@ pub(super) fn check_update(
     patch.apply_to(&mut after);
     let has_left = has_network(before) && !has_network(&after);
     match access_point(&after).filter(|_| has_left) {
-        Some(arn) => Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
-            format!(
-                "Function VPC configuration cannot be removed with access point {arn} referenced."
-            ),
-        )),
+        Some(arn) => Err(invalid(format!(
+            "Function VPC configuration cannot be removed with access point {arn} referenced."
+        ))),
         None => check(&after),
     }
 }
 
 /// Checks that the members of a configuration are consistent.
 pub(super) fn check(config: &FunctionConfig) -> Result<(), ApiError> {
-    let rejected = |text: String| Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, text));
+    let rejected = |text: String| Err(invalid(text));
     let vpc: VpcConfig = member(&config.other_fields, VPC).unwrap_or_default();
     let has = |ids: &Option<Vec<String>>| ids.as_ref().is_some_and(|ids| !ids.is_empty());
     if has(&vpc.subnet_ids) != has(&vpc.security_group_ids) {

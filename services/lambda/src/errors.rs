@@ -25,6 +25,11 @@ const UNTYPED: [&str; 4] = [
 /// created. AWS uses the same message for invocations.
 const PENDING: &str = "The operation cannot be performed at this time. The function is currently in the following state: Pending";
 
+/// Returns an `InvalidParameterValueException`.
+pub(crate) fn invalid(text: impl Into<String>) -> ApiError {
+    ApiError::new(codes::INVALID_PARAMETER_VALUE, text)
+}
+
 /// Returns the error for a part of an operation that Hearth does not support yet.
 pub fn unsupported(what: &str) -> ApiError {
     ApiError::not_implemented(format!("Hearth does not implement {what} yet."))
@@ -50,12 +55,10 @@ pub fn api_error(error: Error) -> ApiError {
         ErrorCode::InvalidCodeSignature => ApiError::new(codes::INVALID_CODE_SIGNATURE, message),
         ErrorCode::InvalidParameterValue => {
             let untyped = UNTYPED.iter().any(|text| message.starts_with(text));
-            let error = ApiError::new(codes::INVALID_PARAMETER_VALUE, message);
+            let error = invalid(message);
             if untyped { error.without_type() } else { error }
         }
-        ErrorCode::LimitExceeded | ErrorCode::MalformedPolicy => {
-            ApiError::new(codes::INVALID_PARAMETER_VALUE, message)
-        }
+        ErrorCode::LimitExceeded | ErrorCode::MalformedPolicy => invalid(message),
         ErrorCode::NotFound => ApiError::new(codes::RESOURCE_NOT_FOUND, message),
         ErrorCode::NotImplemented => ApiError::not_implemented(message),
         ErrorCode::PolicyTooLong => ApiError::new(codes::POLICY_LENGTH_EXCEEDED, message),
@@ -77,9 +80,7 @@ pub fn api_error(error: Error) -> ApiError {
 pub(super) fn from_kit_error(error: ApiError) -> ApiError {
     let message = error.message().to_owned();
     let error_code = match error.code() {
-        code if code == shared::LIMIT_EXCEEDED => {
-            ApiError::new(codes::INVALID_PARAMETER_VALUE, message)
-        }
+        code if code == shared::LIMIT_EXCEEDED => invalid(message),
         code if code == shared::SERVICE_UNAVAILABLE => {
             ApiError::service_unavailable(message).with_retry_after(RETRY_AFTER_S)
         }

@@ -13,13 +13,14 @@ use hearth_kit::Context;
 use super::attached::{change, if_missing, read_or};
 use super::errors::api_error;
 use super::{page, roles};
+use crate::errors::invalid;
 use crate::names::{function_named, unsigned};
 use crate::part::lambda;
 use crate::{
     DeleteFunctionEventInvokeConfigRequest, DestinationConfig, FunctionEventInvokeConfig,
     GetFunctionEventInvokeConfigRequest, ListFunctionEventInvokeConfigsRequest,
     ListFunctionEventInvokeConfigsResponse, OnFailure, OnSuccess,
-    PutFunctionEventInvokeConfigRequest, UpdateFunctionEventInvokeConfigRequest, codes,
+    PutFunctionEventInvokeConfigRequest, UpdateFunctionEventInvokeConfigRequest,
 };
 
 const NO_FUNCTION: &str = "The function doesn't exist.";
@@ -163,8 +164,7 @@ fn members(
     destinations: Option<DestinationConfig>,
 ) -> Result<EventInvokeFields, ApiError> {
     if retries.is_none() && max_age_s.is_none() && destinations.is_none() {
-        return Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
+        return Err(invalid(
             "You must specify at least one of error handling or destination setting.",
         ));
     }
@@ -180,10 +180,9 @@ fn members(
     {
         // Reject FIFO queues and topics as destinations, as AWS does ("a standard SQS queue", "a
         // standard SNS topic"). AWS's message for this error is not known.
-        return Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
-            format!("The destination {arn} is of the kind FIFO, which cannot be a destination."),
-        ));
+        return Err(invalid(format!(
+            "The destination {arn} is of the kind FIFO, which cannot be a destination."
+        )));
     }
     Ok(EventInvokeFields {
         retries: retries.map(unsigned),

@@ -10,6 +10,7 @@ use hearth_kit::Context;
 use hearth_oci_registry::RegistryError;
 
 use crate::codes;
+use crate::errors::invalid;
 use crate::part::lambda;
 
 /// The timeout for resolving an image reference at its registry. It is shorter than the timeouts of
@@ -24,10 +25,9 @@ pub(super) async fn resolve(
 ) -> Result<CodeRef, ApiError> {
     let reference: Reference = uri.parse().map_err(|reason| {
         tracing::info!(%uri, %reason, "an image reference is malformed");
-        ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
-            format!("Source image {uri} is not valid. Provide a valid source image."),
-        )
+        invalid(format!(
+            "Source image {uri} is not valid. Provide a valid source image."
+        ))
     })?;
     // The registry sees only the operator's credentials, so it cannot keep accounts apart.
     let (owner, mirror) = (
@@ -70,7 +70,7 @@ pub(super) async fn resolve(
 fn translate_registry_error(uri: &str, error: RegistryError) -> ApiError {
     tracing::info!(%uri, %error, "an image was rejected");
     match &error {
-        RegistryError::NotFound { .. } => ApiError::new(codes::INVALID_PARAMETER_VALUE, format!(
+        RegistryError::NotFound { .. } => invalid(format!(
             "Source image {uri} does not exist. Provide a valid source image."
         )),
         RegistryError::Denied { .. } | RegistryError::NotAllowed { .. } => {
@@ -82,13 +82,13 @@ fn translate_registry_error(uri: &str, error: RegistryError) -> ApiError {
             ManifestError::MediaType(_)
             | ManifestError::Platform { .. }
             | ManifestError::Unreadable { .. },
-        ) => ApiError::new(codes::INVALID_PARAMETER_VALUE, format!(
+        ) => invalid(format!(
             "The image manifest, config or layer media type for the source image {uri} is not supported. ({error})"
         )),
         RegistryError::Manifest(_)
         | RegistryError::Digest { .. }
         | RegistryError::Protocol { .. }
-        | RegistryError::Unreachable { .. } => ApiError::new(codes::INVALID_PARAMETER_VALUE, format!(
+        | RegistryError::Unreachable { .. } => invalid(format!(
             "Source image {uri} is not valid. Provide a valid source image. ({error})"
         )),
         RegistryError::Credentials { .. } | RegistryError::Disk { .. } => {

@@ -23,7 +23,7 @@ use hearth_routing::{
 use serde::de::IgnoredAny;
 
 use crate::authority::denied;
-use crate::errors::{api_error, invoke_error};
+use crate::errors::{api_error, invalid, invoke_error};
 use crate::events::NewEvent;
 use crate::names::resolve;
 use crate::part::{LambdaComponents, lambda};
@@ -327,9 +327,7 @@ fn trace_id(sent: &str) -> String {
 /// Returns the tenant of an invocation.
 fn tenant(entry: &VersionEntry, id: Option<&str>) -> Result<Option<TenantId>, ApiError> {
     let tenant = id.map(str::parse).transpose();
-    let tenant = tenant.map_err(|error: IdError| {
-        ApiError::new(codes::INVALID_PARAMETER_VALUE, error.to_string())
-    })?;
+    let tenant = tenant.map_err(|error: IdError| invalid(error.to_string()))?;
     tenant::check(entry.isolates_tenants, tenant.as_ref()).map_err(api_error)?;
     Ok(tenant)
 }

@@ -7,7 +7,8 @@ use hearth_core::name::{FunctionRef, function_arn};
 use hearth_kit::{Context, KeyUse};
 
 use crate::control::read;
-use crate::{EnvironmentError, FunctionConfiguration, codes, documents};
+use crate::errors::invalid;
+use crate::{EnvironmentError, FunctionConfiguration, documents};
 
 /// The name of the entry in the KMS encryption context whose value is the function's ARN.
 const CONTEXT: &str = "aws:lambda:FunctionArn";
@@ -32,13 +33,10 @@ pub(crate) async fn check_write(
         Err(failure) if failure.is_retryable() => {
             Err(ApiError::service_unavailable(failure.message))
         }
-        Err(failure) => Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
-            format!(
-                "Lambda was unable to encrypt your environment variables because the KMS key cannot be used. KMS Exception: {} KMS Message: {}",
-                failure.code, failure.message
-            ),
-        )),
+        Err(failure) => Err(invalid(format!(
+            "Lambda was unable to encrypt your environment variables because the KMS key cannot be used. KMS Exception: {} KMS Message: {}",
+            failure.code, failure.message
+        ))),
     }
 }
 
@@ -112,7 +110,7 @@ pub(crate) async fn check_update(
         }
         let old = redact(cx, documents::configuration(&known, &cx.region, None)).await?;
         if let Some(text) = old.environment.and_then(|one| one.error?.message) {
-            return Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, text));
+            return Err(invalid(text));
         }
     }
     check_write(cx, function, &config).await

@@ -19,6 +19,7 @@ use super::code_source::{ArchiveMembers, ArchiveSource};
 use super::errors::{api_error, from_kit_error};
 use super::resources::{self, find};
 use super::{documents, page, public_layers};
+use crate::errors::invalid;
 use crate::part::lambda;
 use crate::{
     DeleteLayerVersionRequest, GetLayerVersionByArnRequest, GetLayerVersionRequest,
@@ -280,19 +281,14 @@ fn parse_layer_name(cx: &Context, name: &str) -> Result<LayerArn, ApiError> {
     let arn = by_arn(text)?;
     if *arn.region != *cx.region {
         let text = format!("Invalid Layer name: {text}");
-        return Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, text));
+        return Err(invalid(text));
     }
     Ok(arn)
 }
 
 fn by_arn(text: &str) -> Result<LayerArn, ApiError> {
     let arn = text.parse::<LayerArn>();
-    arn.map_err(|_| {
-        ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
-            format!("Invalid Layer Arn: {text}"),
-        )
-    })
+    arn.map_err(|_| invalid(format!("Invalid Layer Arn: {text}")))
 }
 
 /// Returns the caller's own layer that a request names.
@@ -342,10 +338,9 @@ pub(super) async fn contents(cx: &Context, arns: &[String]) -> Result<Vec<CodeRe
                 let text = foreign_denial(&cx.caller, arn);
                 Err(Error::new(ErrorCode::AccessDenied, text))
             }
-            Some(_) | None => Err(Error::new(
-                ErrorCode::InvalidParameterValue,
-                format!("Layer version {arn} does not exist."),
-            )),
+            Some(_) | None => Err(Error::invalid(format!(
+                "Layer version {arn} does not exist."
+            ))),
         }
     })
     .map_err(api_error)
@@ -378,12 +373,7 @@ fn foreign_denial(caller: &Caller, layer: &LayerArn) -> String {
 
 pub(super) fn version_number(request: i64) -> Result<u64, ApiError> {
     let number = u64::try_from(request).ok().filter(|n| *n > 0);
-    number.ok_or_else(|| {
-        ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
-            "Layer Version Cannot be less than 1",
-        )
-    })
+    number.ok_or_else(|| invalid("Layer Version Cannot be less than 1"))
 }
 
 fn archive_of(content: LayerVersionContentInput) -> Result<ArchiveSource, ApiError> {

@@ -5,8 +5,7 @@ use hearth_core::ids::{AccountId, Version};
 use hearth_core::name::{FunctionName, FunctionRef, NameScope, Qualifier};
 use hearth_kit::Context;
 
-use crate::codes;
-use crate::errors::api_error;
+use crate::errors::{api_error, invalid};
 
 /// Returns the function that a request names, of any account. `authority` has checked that the
 /// caller may use a function of another account.
@@ -51,8 +50,7 @@ pub(crate) fn without_qualifier(function: FunctionRef) -> Result<FunctionRef, Ap
 
 /// Returns the error for a qualifier that is not allowed.
 pub(crate) fn functions_only() -> ApiError {
-    ApiError::new(
-        codes::INVALID_PARAMETER_VALUE,
+    invalid(
         "This operation is permitted on Lambda functions only. Aliases and versions do not support this operation. Please specify either a function name or an unqualified function ARN.",
     )
 }

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hearth_aws_protocol::ApiError;
 use hearth_core::limits::LIST_DEFAULT;
 
-use crate::codes;
+use crate::errors::invalid;
 
 /// Decodes the key in a pagination marker. An invalid marker is rejected rather than treated as the
 /// first page, because clients would then never reach the end of the list.
@@ -16,12 +16,8 @@ pub(super) fn from_marker<K: FromStr>(marker: &str) -> Result<K, ApiError> {
     let bytes = URL_SAFE_NO_PAD.decode(marker).ok();
     let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
     let text = text.filter(|text| !text.is_empty());
-    text.and_then(|text| text.parse().ok()).ok_or_else(|| {
-        ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
-            format!("Invalid marker: {marker}"),
-        )
-    })
+    text.and_then(|text| text.parse().ok())
+        .ok_or_else(|| invalid(format!("Invalid marker: {marker}")))
 }
 
 /// Encodes the key of a page's last item as the marker of the next page.

@@ -14,6 +14,7 @@ use hearth_kit::Context;
 use super::attached::{change, if_missing, read_or};
 use super::errors::{api_error, unsupported};
 use crate::control::read;
+use crate::errors::invalid;
 use crate::names::function_named;
 use crate::{
     AddPermissionRequest, AddPermissionResponse, DeleteResourcePolicyRequest, GetPolicyRequest,
@@ -30,8 +31,7 @@ pub(super) async fn add(
     let name = input.function_name.as_str();
     let function = function_named(cx, name, input.qualifier.as_deref())?;
     if function.qualifier == Some(Qualifier::Version(Version::Latest)) {
-        return Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
+        return Err(invalid(
             "We currently do not support adding policies for $LATEST.",
         ));
     }

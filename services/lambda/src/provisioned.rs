@@ -14,6 +14,7 @@ use hearth_kit::Context;
 use super::attached::check_shared;
 use super::{aliases, documents, page};
 use crate::control::{change_versions, control, unexpected};
+use crate::errors::invalid;
 use crate::names::{function_named, owned, unqualified, unsigned};
 use crate::{
     DeleteProvisionedConcurrencyConfigRequest, GetProvisionedConcurrencyConfigRequest,
@@ -122,8 +123,7 @@ fn qualified(
 
 fn check_published(qualifier: &Qualifier) -> Result<(), ApiError> {
     if *qualifier == Qualifier::Version(Version::Latest) {
-        return Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
+        return Err(invalid(
             "The function resource provided must be an alias or a published version.",
         ));
     }

@@ -9,8 +9,7 @@ use hearth_core::public_layer;
 use hearth_kit::{Context, NewDocument};
 
 use crate::code_source;
-use crate::codes;
-use crate::errors::{from_kit_error, too_busy};
+use crate::errors::{from_kit_error, invalid, too_busy};
 use crate::part::lambda;
 use crate::resources::{commit, find};
 
@@ -61,7 +60,7 @@ async fn build_and_store(cx: &Context, arn: &LayerArn) -> Result<(), ApiError> {
              `hearth layers import {arn}` on a machine that reaches the package registry."
         );
         lambda(cx).notices.post(&text);
-        ApiError::new(codes::INVALID_PARAMETER_VALUE, text)
+        invalid(text)
     })?;
     let new = LayerVersion {
         account: arn.account.clone(),

@@ -10,7 +10,7 @@ use hearth_kit::Context;
 use tracing::warn;
 
 use super::roles;
-use crate::codes;
+use crate::errors::invalid;
 use crate::events::ResolvedFunction;
 use crate::events::retry::AttemptOutcome;
 use crate::part::lambda;
@@ -55,7 +55,7 @@ async fn reader(
     let found = lambda(cx).events.find(function).await;
     // AWS reports a missing function before anything about the source.
     if matches!(found, Err(AttemptOutcome::FunctionDeleted)) {
-        return Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, NO_FUNCTION));
+        return Err(invalid(NO_FUNCTION));
     }
     roles::check_owner(cx, function, source_arn)?;
     // Harmless: the check is only advice. The reader authorizes each of its requests.
@@ -85,10 +85,7 @@ pub(super) async fn check_stream(
         Err(error)
             if error.is_resource_not_found() || matches!(error, ServiceError::BadArn { .. }) =>
         {
-            Err(ApiError::new(
-                codes::INVALID_PARAMETER_VALUE,
-                format!("Stream not found: {source_arn}"),
-            ))
+            Err(invalid(format!("Stream not found: {source_arn}")))
         }
         Err(error)
             if error.is_access_denied() || matches!(error, ServiceError::NoIdentity { .. }) =>
@@ -103,24 +100,18 @@ pub(super) async fn check_stream(
 }
 
 fn inaccessible(source_arn: &str) -> ApiError {
-    ApiError::new(
-        codes::INVALID_PARAMETER_VALUE,
-        format!(
-            "Cannot access stream {source_arn}. Please ensure the role can perform the GetRecords, GetShardIterator, DescribeStream, and ListStreams Actions on your stream in IAM."
-        ),
-    )
+    invalid(format!(
+        "Cannot access stream {source_arn}. Please ensure the role can perform the GetRecords, GetShardIterator, DescribeStream, and ListStreams Actions on your stream in IAM."
+    ))
 }
 
 fn check_visibility(hidden_s: u64, timeout_s: u64) -> Result<(), ApiError> {
     if hidden_s >= timeout_s {
         return Ok(());
     }
-    Err(ApiError::new(
-        codes::INVALID_PARAMETER_VALUE,
-        format!(
-            "Queue visibility timeout: {hidden_s} seconds is less than Function timeout: {timeout_s} seconds"
-        ),
-    ))
+    Err(invalid(format!(
+        "Queue visibility timeout: {hidden_s} seconds is less than Function timeout: {timeout_s} seconds"
+    )))
 }
 
 /// Rejects the request with AWS's message if the source's service returned a permanent error. A
@@ -134,17 +125,14 @@ fn reject_if_permanent(error: &ServiceError) -> Result<(), ApiError> {
             "The provided execution role does not have permissions to call ReceiveMessage on SQS"
         }
         ServiceError::BadArn { .. } => {
-            return Err(ApiError::new(
-                codes::INVALID_PARAMETER_VALUE,
-                error.to_string(),
-            ));
+            return Err(invalid(error.to_string()));
         }
         _ => {
             warn!(%error, "the attributes of an event source's queue cannot be read");
             return Ok(());
         }
     };
-    Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, text))
+    Err(invalid(text))
 }
 
 #[cfg(test)]

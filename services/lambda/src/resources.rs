@@ -21,6 +21,7 @@ use serde_json::{Map, Value};
 use super::errors::{api_error, from_kit_error};
 use crate::codes;
 use crate::control::{control, read, unexpected};
+use crate::errors::invalid;
 use crate::mapping::Mapping;
 use crate::names::{function_named, owned};
 use crate::part::lambda;
@@ -156,11 +157,8 @@ pub(super) fn named(cx: &Context, arn: &str) -> Option<NamedResource> {
 }
 
 pub(crate) const TAGS: TagRules = TagRules::new(|error| match error {
-    TagError::TooMany => ApiError::new(
-        codes::INVALID_PARAMETER_VALUE,
-        "Number of tags exceeds resource tag limit.",
-    ),
-    _ => ApiError::new(codes::INVALID_PARAMETER_VALUE, error.to_string()),
+    TagError::TooMany => invalid("Number of tags exceeds resource tag limit."),
+    _ => invalid(error.to_string()),
 });
 
 /// Changes or lists the tags of a function, or of a resource that is a document.
@@ -201,7 +199,7 @@ async fn function_tags(cx: &Context, request: &TagRequest) -> Result<Tags, ApiEr
     let function = function_named(cx, &request.resource, None)?;
     if function.qualifier.is_some() {
         let text = "Tags on function aliases and versions are not supported. Please specify a function ARN.";
-        return Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, text));
+        return Err(invalid(text));
     }
     if request.change.is_none() {
         return Ok(read(cx, &function).await?.tags);
@@ -221,7 +219,7 @@ async fn function_tags(cx: &Context, request: &TagRequest) -> Result<Tags, ApiEr
 fn reject_empty(request: &TagRequest) -> Result<(), ApiError> {
     if request.change == Some(TagChange::Set(Vec::new())) {
         let text = "An error occurred and the request cannot be processed.";
-        return Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, text));
+        return Err(invalid(text));
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use hearth_core::iam::LAMBDA_SERVICE;
 use hearth_core::name::FunctionRef;
 use hearth_kit::{CallError, Context};
 
-use crate::codes;
+use crate::errors::invalid;
 use crate::part::lambda;
 
 /// Checks that a function may have this role, if the operator has enabled the check: the role must
@@ -18,8 +18,7 @@ pub(crate) fn check_role(cx: &Context, function: &FunctionRef, role: &str) -> Re
     if !is_checked || session(cx, function, role).is_ok() {
         return Ok(());
     }
-    Err(ApiError::new(
-        codes::INVALID_PARAMETER_VALUE,
+    Err(invalid(
         "The role defined for the function cannot be assumed by Lambda.",
     ))
 }
@@ -39,12 +38,9 @@ pub(crate) fn check_destination(
         return Ok(());
     }
     let operation = action.rsplit(':').next().unwrap_or_default();
-    Err(ApiError::new(
-        codes::INVALID_PARAMETER_VALUE,
-        format!(
-            "The function's execution role does not have permissions to call {operation} on {destination}"
-        ),
-    ))
+    Err(invalid(format!(
+        "The function's execution role does not have permissions to call {operation} on {destination}"
+    )))
 }
 
 /// Checks that the function's role may send to its dead-letter queue, if the operator has enabled
@@ -80,7 +76,7 @@ pub(crate) fn check_source(
 pub(crate) fn check_owner(cx: &Context, function: &FunctionRef, arn: &str) -> Result<(), ApiError> {
     let services = &lambda(cx).events.services;
     let checked = services.check_owner(function.account.as_str(), arn);
-    checked.map_err(|error| ApiError::new(codes::INVALID_PARAMETER_VALUE, error.to_string()))
+    checked.map_err(|error| invalid(error.to_string()))
 }
 
 fn check_provided(
@@ -94,13 +90,10 @@ fn check_provided(
         return Ok(());
     }
     let (service, operation) = action.split_once(':').unwrap_or_default();
-    Err(ApiError::new(
-        codes::INVALID_PARAMETER_VALUE,
-        format!(
-            "The provided execution role does not have permissions to call {operation} on {}",
-            service.to_uppercase()
-        ),
-    ))
+    Err(invalid(format!(
+        "The provided execution role does not have permissions to call {operation} on {}",
+        service.to_uppercase()
+    )))
 }
 
 /// Returns the action that sends to a destination, and the action's resource.

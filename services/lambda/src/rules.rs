@@ -10,6 +10,7 @@ use hearth_core::Arn;
 use serde_json::{Map, Value};
 
 use super::{MODEL, codes};
+use crate::errors::invalid;
 
 /// The maximum length of a function's name alone, without account, region and qualifier.
 pub const MAX_FUNCTION_NAME_CHARS: usize = 64;
@@ -73,14 +74,11 @@ fn runtime(members: &Map<String, Value>) -> Result<(), ApiError> {
         !hearth_core::runtime::RETIRED.contains(name) && !UNLISTED_RUNTIMES.contains(name)
     };
     let listed = values.iter().copied().filter(is_listed).collect();
-    Err(ApiError::new(
-        codes::INVALID_PARAMETER_VALUE,
-        format!(
-            "Value {runtime} at 'runtime' failed to satisfy constraint: Member must satisfy enum value \
+    Err(invalid(format!(
+        "Value {runtime} at 'runtime' failed to satisfy constraint: Member must satisfy enum value \
          set: [{}] or be a valid ARN",
-            in_hash_set_order(listed).join(", ")
-        ),
-    ))
+        in_hash_set_order(listed).join(", ")
+    )))
 }
 
 /// Checks the length of the bare function name. The API model allows 140 characters because the
@@ -96,13 +94,10 @@ fn function_name(members: &Map<String, Value>) -> Result<(), ApiError> {
     if name.chars().count() <= MAX_FUNCTION_NAME_CHARS {
         return Ok(());
     }
-    Err(ApiError::new(
-        codes::INVALID_PARAMETER_VALUE,
-        format!(
-            "1 validation error detected: Value '{name}' at 'functionName' failed to satisfy \
+    Err(invalid(format!(
+        "1 validation error detected: Value '{name}' at 'functionName' failed to satisfy \
          constraint: Member must have length less than or equal to {MAX_FUNCTION_NAME_CHARS}"
-        ),
-    ))
+    )))
 }
 
 /// Returns the error for a new function's name with a qualifier. The model's pattern accepts such a
@@ -123,10 +118,7 @@ pub fn qualified_name(name: &str) -> ApiError {
 
 fn layer_version(members: &Map<String, Value>) -> Result<(), ApiError> {
     match members.get("VersionNumber").and_then(Value::as_i64) {
-        Some(version) if version < 1 => Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
-            "Layer Version Cannot be less than 1",
-        )),
+        Some(version) if version < 1 => Err(invalid("Layer Version Cannot be less than 1")),
         Some(_) | None => Ok(()),
     }
 }
@@ -137,8 +129,7 @@ fn starting_position(members: &Map<String, Value>) -> Result<(), ApiError> {
     let service = Arn::parts(source).service;
     let is_stream = ["kinesis", "dynamodb", "kafka"].contains(&service);
     if is_stream && members.get("StartingPosition").is_none_or(Value::is_null) {
-        return Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
+        return Err(invalid(
             "1 validation error detected: Value null at 'startingPosition' failed to satisfy \
              constraint: Member must not be null.",
         ));
@@ -156,14 +147,11 @@ pub fn check_environment_size(
     if json.len() <= limit_bytes {
         return Ok(());
     }
-    Err(ApiError::new(
-        codes::INVALID_PARAMETER_VALUE,
-        format!(
-            "Lambda was unable to configure your environment variables because the environment \
+    Err(invalid(format!(
+        "Lambda was unable to configure your environment variables because the environment \
          variables you have provided exceeded the {}KB limit. String measured: {json}",
-            limit_bytes / 1024
-        ),
-    ))
+        limit_bytes / 1024
+    )))
 }
 
 /// Checks that an invocation's payload is JSON. An empty payload counts as none and is accepted.

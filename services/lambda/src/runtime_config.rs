@@ -12,12 +12,13 @@ use super::attached::change;
 use super::documents;
 use super::errors::api_error;
 use crate::control::read;
+use crate::errors::invalid;
 use crate::names::{function_named, unqualified};
 use crate::{
     GetFunctionRecursionConfigRequest, GetFunctionRecursionConfigResponse,
     GetRuntimeManagementConfigRequest, GetRuntimeManagementConfigResponse,
     PutFunctionRecursionConfigRequest, PutFunctionRecursionConfigResponse,
-    PutRuntimeManagementConfigRequest, PutRuntimeManagementConfigResponse, codes,
+    PutRuntimeManagementConfigRequest, PutRuntimeManagementConfigResponse,
 };
 
 const AUTO: &str = "Auto";
@@ -105,8 +106,7 @@ pub(super) async fn get_management(
 /// Checks the version. "This can be $LATEST or a published version number."
 fn check_version(function: &FunctionRef) -> Result<(), ApiError> {
     match &function.qualifier {
-        Some(Qualifier::Alias(_)) => Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
+        Some(Qualifier::Alias(_)) => Err(invalid(
             "Runtime management is of versions. Specify $LATEST or a published version number as the qualifier.",
         )),
         Some(Qualifier::Version(_)) | None => Ok(()),
@@ -130,7 +130,7 @@ fn check_management(
     region: &str,
 ) -> Result<(), ApiError> {
     let config = &function.latest.config;
-    let rejected = |text: String| Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, text));
+    let rejected = |text: String| Err(invalid(text));
     if config.package_type == PackageType::Image {
         return rejected(
             "Runtime management is not supported for functions created with container images."

@@ -13,6 +13,7 @@ use super::errors::{api_error, from_kit_error};
 use super::resources::{self, NamedResource, find};
 use super::{attached, documents, page};
 use crate::control::read;
+use crate::errors::invalid;
 use crate::names::unqualified;
 use crate::resources::TAGS;
 use crate::{
@@ -235,10 +236,7 @@ async fn zip_function(cx: &Context, name: &str) -> Result<(FunctionRef, Function
 
 /// Returns the error for a function of a container image. Images are signed in another way.
 pub(super) fn not_for_images() -> ApiError {
-    ApiError::new(
-        codes::INVALID_PARAMETER_VALUE,
-        "Code signing is not supported for functions created with container images.",
-    )
+    invalid("Code signing is not supported for functions created with container images.")
 }
 
 fn missing(arn: &str) -> ApiError {

@@ -14,6 +14,7 @@ use time::macros::format_description;
 
 use super::attached::{change, check_shared, if_missing, read_or};
 use super::page;
+use crate::errors::invalid;
 use crate::names::{function_named, unsigned};
 use crate::part::lambda;
 use crate::{
@@ -143,8 +144,7 @@ fn members(
 ) -> Result<UrlFields, ApiError> {
     let origins = cors.as_ref().and_then(|cors| cors.allow_origins.as_ref());
     if origins.is_some_and(Vec::is_empty) {
-        return Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
+        return Err(invalid(
             "You can't leave AllowOrigins as empty when Cors is enabled.",
         ));
     }

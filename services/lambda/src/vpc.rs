@@ -8,7 +8,7 @@ use hearth_kit::Context;
 use hearth_kit::requests::{DescribeSecurityGroups, DescribeSubnets, NetworkResources, Request};
 use serde_json::{Value, json};
 
-use crate::codes;
+use crate::errors::invalid;
 
 /// Checks that the subnets and the groups of a configuration exist and belong to one VPC. Adds the
 /// id of that VPC to the configuration.
@@ -35,7 +35,7 @@ pub(crate) async fn resolve(
         _ => "",
     };
     if !fault.is_empty() {
-        return Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, fault));
+        return Err(invalid(fault));
     }
     // Harmless: the member was serialized from a `VpcConfig`, so it is an object.
     if let Some(text) = retained.get_mut(VpcConfig::MEMBER)
@@ -61,7 +61,7 @@ where
         let text = format!(
             "Error occurred while {operation}. EC2 Error Code: {code}. EC2 Error Message: {message}"
         );
-        ApiError::new(codes::INVALID_PARAMETER_VALUE, text)
+        invalid(text)
     })?;
     Ok(response.all.into_iter().map(|one| one.vpc_id).collect())
 }

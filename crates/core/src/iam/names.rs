@@ -2,7 +2,7 @@
 
 use super::IamKey;
 use crate::Arn;
-use crate::error::{Error, ErrorCode, Result};
+use crate::error::{Error, Result};
 use crate::ids::AccountId;
 
 /// Characters of an id after its prefix.
@@ -67,9 +67,6 @@ pub fn check_policy_arn(arn: &str) -> Result<()> {
         {
             Ok(())
         }
-        _ => Err(Error::new(
-            ErrorCode::InvalidParameterValue,
-            format!("ARN {arn} is not valid."),
-        )),
+        _ => Err(Error::invalid(format!("ARN {arn} is not valid."))),
     }
 }

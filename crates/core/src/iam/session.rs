@@ -60,10 +60,6 @@ pub struct SessionAttributes {
     pub lacks_mfa: bool,
 }
 
-fn invalid(text: &str) -> Error {
-    Error::new(ErrorCode::InvalidParameterValue, text)
-}
-
 impl SessionAttributes {
     /// Builds the session attributes that a request asks for, from its tags, the keys of its
     /// transitive tags, and its source identity.
@@ -80,7 +76,7 @@ impl SessionAttributes {
         };
         for (key, value) in tags {
             if request.has(&key) {
-                return Err(invalid(
+                return Err(Error::invalid(
                     "Duplicate tag keys found. Please note that Tag keys are case insensitive.",
                 ));
             }
@@ -92,7 +88,7 @@ impl SessionAttributes {
             request.tags.insert(key, tag);
         }
         if transitive.iter().any(|key| !request.has(key)) {
-            return Err(invalid(
+            return Err(Error::invalid(
                 "The specified transitive tag key must be included in the requested tags.",
             ));
         }
@@ -107,7 +103,7 @@ impl SessionAttributes {
         let mut next = request;
         for (key, tag) in retained {
             if next.has(key) {
-                return Err(invalid(
+                return Err(Error::invalid(
                     "One of the specified transitive tag keys can't be set because it conflicts with a transitive tag key from the calling session.",
                 ));
             }

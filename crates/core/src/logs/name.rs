@@ -9,7 +9,7 @@ use time::OffsetDateTime;
 
 use super::records::RecordGroup;
 use super::violation::ConstraintViolation;
-use crate::error::{Error, ErrorCode};
+use crate::error::Error;
 use crate::ids::{UnixMs, Version};
 use crate::name::FunctionName;
 
@@ -42,7 +42,7 @@ pub struct ReservedGroupError;
 
 impl From<ReservedGroupError> for Error {
     fn from(error: ReservedGroupError) -> Self {
-        Self::new(ErrorCode::InvalidParameterValue, error.to_string())
+        Self::invalid(error.to_string())
     }
 }
 

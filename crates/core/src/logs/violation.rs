@@ -1,6 +1,6 @@
 //! Errors for request fields that violate the service model, with AWS's messages.
 
-use crate::error::{Error, ErrorCode};
+use crate::error::Error;
 
 /// One field and the constraint that it violates.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -87,6 +87,6 @@ impl ConstraintViolation {
 
 impl From<ConstraintViolation> for Error {
     fn from(violation: ConstraintViolation) -> Self {
-        Self::new(ErrorCode::InvalidParameterValue, violation.to_string())
+        Self::invalid(violation.to_string())
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Conditions, Effect, PolicyValues, Principal, Statement};
-use crate::error::{Error, ErrorCode, Result};
+use crate::error::{Error, Result};
 
 /// The fields of an `AddPermission` request, from which the statement is built.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl Permission {
     /// Returns the statement for the function, version or alias of this ARN.
     pub fn statement(self, resource: String) -> Result<Statement> {
         if self.url_auth_type.is_some() && self.action != "lambda:InvokeFunctionUrl" {
-            return Err(invalid(
+            return Err(Error::invalid(
                 "FunctionUrlAuthType is only supported for lambda:InvokeFunctionUrl action",
             ));
         }
@@ -85,12 +85,8 @@ fn principal(text: String) -> Result<Principal> {
     } else if text.ends_with(".amazonaws.com") || text.ends_with(".amazon.com") {
         Ok(named("Service", text))
     } else {
-        Err(invalid(
+        Err(Error::invalid(
             "The provided principal was invalid. Please check the principal and try again.",
         ))
     }
-}
-
-fn invalid(text: &str) -> Error {
-    Error::new(ErrorCode::InvalidParameterValue, text)
 }

@@ -15,7 +15,7 @@ pub use describe::{
     DescribeEntry, DescribePage, DescribeQuery, DescribeRequest, NameFilter, OrderBy,
 };
 pub use filter::{FilterPage, FilterQuery, FilterRequest};
-use hearth_core::error::{Error, ErrorCode};
+use hearth_core::error::Error;
 use hearth_core::logs::ConstraintViolation;
 pub use position::EventPosition;
 pub use stream::{StreamPage, StreamQuery, StreamRequest};
@@ -61,7 +61,7 @@ pub enum PageError {
 
 impl From<PageError> for Error {
     fn from(error: PageError) -> Self {
-        Self::new(ErrorCode::InvalidParameterValue, error.to_string())
+        Self::invalid(error.to_string())
     }
 }
 

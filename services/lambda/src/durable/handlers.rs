@@ -14,7 +14,7 @@ use super::names::{ExecutionRef, arn, callback, function_arn, invalid_callback, 
 use super::responses::{self, HistoryBuilder};
 use super::state::{Entry, EntryEvent, OperationKind, Status, error};
 use super::{chained, pause, store, updates};
-use crate::errors::from_kit_error;
+use crate::errors::{from_kit_error, invalid};
 use crate::names::function_named;
 use crate::{
     CheckpointDurableExecutionRequest, CheckpointDurableExecutionResponse,
@@ -43,10 +43,6 @@ fn page_size(sent: Option<i32>) -> usize {
         None | Some(0) => PAGE_DEFAULT,
         Some(sent) => sent.min(PAGE_MAX),
     }
-}
-
-fn invalid(text: impl Into<String>) -> ApiError {
-    ApiError::new(codes::INVALID_PARAMETER_VALUE, text.into())
 }
 
 fn invalid_token() -> ApiError {

@@ -7,7 +7,7 @@ use hearth_kit::Context;
 
 use super::execution::{ExecutionInfo, ExecutionRecord};
 use super::store::{key, not_found};
-use crate::codes;
+use crate::errors::invalid;
 
 const PART: &str = "durable-execution";
 
@@ -86,5 +86,5 @@ pub(crate) fn callback(id: &str) -> Option<(String, String)> {
 
 /// Returns AWS's error for an invalid callback id.
 pub(super) fn invalid_callback() -> ApiError {
-    ApiError::new(codes::INVALID_PARAMETER_VALUE, "Invalid callback id.")
+    invalid("Invalid callback id.")
 }

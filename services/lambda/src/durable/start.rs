@@ -19,7 +19,7 @@ use super::jobs::wake;
 use super::names::{ExecutionRef, arn};
 use super::store::{create, head, key, state};
 use crate::codes;
-use crate::errors::{api_error, invoke_error};
+use crate::errors::{api_error, invalid, invoke_error};
 use crate::part::LambdaComponents;
 
 /// The longest wait for an execution: "Synchronous invocations are limited to 15 minutes".
@@ -83,8 +83,7 @@ pub(crate) async fn accept(
 pub(crate) fn check_unnamed(name: Option<&str>) -> Result<(), ApiError> {
     match name {
         None => Ok(()),
-        Some(_) => Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
+        Some(_) => Err(invalid(
             "DurableExecutionName can only be provided for durable functions.",
         )),
     }

@@ -13,12 +13,12 @@ use super::super::resources::with_documents;
 use super::super::{configuration, documents, image, signing};
 use crate::compatibility;
 use crate::control::control_function;
+use crate::errors::invalid;
 use crate::names::{function_named, owned};
 use crate::part::lambda;
 use crate::resources::TAGS;
 use crate::{
-    CreateFunctionRequest, FunctionCode, FunctionConfiguration, codes, keys, layers, providers,
-    roles, vpc,
+    CreateFunctionRequest, FunctionCode, FunctionConfiguration, keys, layers, providers, roles, vpc,
 };
 
 pub(crate) async fn handle(
@@ -136,13 +136,12 @@ fn source_of(package_type: Option<&str>, code: &mut FunctionCode) -> Result<Code
     };
     if package_type == Some("Image") {
         if archive.is_on_s3() || archive.zip.is_some() {
-            return Err(ApiError::new(
-                codes::INVALID_PARAMETER_VALUE,
+            return Err(invalid(
                 "Please do not provide other FunctionCode parameters when an ImageUri is provided.",
             ));
         }
         let image = code.image_uri.take().map(CodeSource::Image);
-        return image.ok_or_else(|| ApiError::new(codes::INVALID_PARAMETER_VALUE, missing));
+        return image.ok_or_else(|| invalid(missing));
     }
     archive.into_source(missing).map(CodeSource::Zip)
 }

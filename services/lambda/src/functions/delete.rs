@@ -8,9 +8,10 @@ use hearth_kit::Context;
 use hearth_routing::FunctionKey;
 
 use crate::control::control;
+use crate::errors::invalid;
 use crate::names::{function_named, owned};
 use crate::part::lambda;
-use crate::{DeleteFunctionRequest, DeleteFunctionResponse, codes};
+use crate::{DeleteFunctionRequest, DeleteFunctionResponse};
 
 /// The HTTP status of a successful DeleteFunction. AWS responds with 204 ("204: the function was
 /// deleted"), although its API model says 200.
@@ -30,8 +31,7 @@ pub(crate) async fn handle(
     match named.qualifier {
         None => delete(cx, &function).await?,
         Some(Qualifier::Version(Version::Latest)) => {
-            return Err(ApiError::new(
-                codes::INVALID_PARAMETER_VALUE,
+            return Err(invalid(
                 "$LATEST version cannot be deleted without deleting the function.",
             ));
         }
@@ -45,10 +45,7 @@ pub(crate) async fn handle(
             control(cx, &request, &function).await?;
         }
         Some(Qualifier::Alias(_)) => {
-            return Err(ApiError::new(
-                codes::INVALID_PARAMETER_VALUE,
-                "Deletion of aliases is not currently supported.",
-            ));
+            return Err(invalid("Deletion of aliases is not currently supported."));
         }
     }
     Ok(DeleteFunctionResponse {

@@ -15,11 +15,12 @@ use super::super::resources::with_documents;
 use super::super::{configuration as configurations, dependent_members, documents, image};
 use crate::compatibility;
 use crate::control::{control_function, read};
+use crate::errors::invalid;
 use crate::names::{function_named, owned, without_qualifier};
 use crate::part::lambda;
 use crate::{
-    FunctionConfiguration, UpdateFunctionCodeRequest, UpdateFunctionConfigurationRequest, codes,
-    keys, layers, providers, roles, signing, vpc,
+    FunctionConfiguration, UpdateFunctionCodeRequest, UpdateFunctionConfigurationRequest, keys,
+    layers, providers, roles, signing, vpc,
 };
 
 pub(crate) async fn code(
@@ -68,8 +69,7 @@ pub(crate) async fn code(
 /// specific message.
 fn to_update(function: FunctionRef) -> Result<FunctionRef, ApiError> {
     if let Some(Qualifier::Version(Version::Number(_))) = function.qualifier {
-        return Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
+        return Err(invalid(
             "Current operation does not support versions other than $LATEST. Please set the version to $LATEST or do not set a version in your request.",
         ));
     }
@@ -96,7 +96,7 @@ async fn new_code(
                 return image::resolve(cx, &uri, architectures).await;
             }
         };
-        return Err(ApiError::new(codes::INVALID_PARAMETER_VALUE, rejected));
+        return Err(invalid(rejected));
     }
     let archive = ArchiveMembers {
         zip: input.zip_file.take().map(|zip| zip.0),
@@ -114,8 +114,7 @@ fn check_source(input: &UpdateFunctionCodeRequest) -> Result<(), ApiError> {
         return Err(unsupported("publishing to $LATEST.PUBLISHED (PublishTo)"));
     }
     if input.publish == Some(true) && input.dry_run == Some(true) {
-        return Err(ApiError::new(
-            codes::INVALID_PARAMETER_VALUE,
+        return Err(invalid(
             "Publish and DryRun are mutually exclusive parameters",
         ));
     }

@@ -19,7 +19,7 @@ mod selector;
 mod terms;
 mod value;
 
-use hearth_core::error::{Error, ErrorCode};
+use hearth_core::error::Error;
 use hearth_core::logs::ConstraintViolation;
 
 use self::fields::FieldsPattern;
@@ -98,7 +98,7 @@ pub enum PatternError {
 
 impl From<PatternError> for Error {
     fn from(error: PatternError) -> Self {
-        Self::new(ErrorCode::InvalidParameterValue, error.to_string())
+        Self::invalid(error.to_string())
     }
 }
 
