@@ -117,12 +117,8 @@ impl Followers {
             .map_err(|_| Status::resource_exhausted("this worker has too many open streams"))
     }
 
-    fn index(&self) -> MutexGuard<'_, FollowerIndex> {
-        self.index.lock()
-    }
-
     fn on_change(&self, key: &Key) {
-        let index = self.index();
+        let index = self.index.lock();
         for number in index.by_function.get(key).into_iter().flatten() {
             if let Some(follower) = index.followers.get(number) {
                 follower.due.add([key.clone()]);
@@ -138,7 +134,7 @@ impl Followers {
     /// Makes every reader recheck all the functions that it follows. Called after changes were
     /// missed, because it is then unknown which functions changed.
     fn on_missed(&self) {
-        for follower in self.index().followers.values() {
+        for follower in self.index.lock().followers.values() {
             follower.due.add(follower.followed.iter().cloned());
         }
     }
@@ -179,7 +175,7 @@ impl Followers {
     }
 
     fn begin(&self) -> FollowerGuard {
-        let mut index = self.index();
+        let mut index = self.index.lock();
         index.next += 1;
         let number = index.next;
         let due = Arc::<DueFunctions>::default();
@@ -206,7 +202,7 @@ struct FollowerGuard {
 
 impl FollowerGuard {
     fn follow(&self, keys: &[Key]) -> Result<(), Status> {
-        let mut index = self.followers.index();
+        let mut index = self.followers.index.lock();
         let Some(follower) = index.followers.get_mut(&self.number) else {
             return Ok(());
         };
@@ -222,7 +218,7 @@ impl FollowerGuard {
     }
 
     fn leave(&self, keys: &[Key]) {
-        let mut index = self.followers.index();
+        let mut index = self.followers.index.lock();
         for key in keys {
             if let Some(follower) = index.followers.get_mut(&self.number) {
                 follower.followed.remove(key);
@@ -233,13 +229,13 @@ impl FollowerGuard {
 
     /// Marks all followed functions as due.
     fn recheck(&self) {
-        if let Some(follower) = self.followers.index().followers.get(&self.number) {
+        if let Some(follower) = self.followers.index.lock().followers.get(&self.number) {
             self.due.add(follower.followed.iter().cloned());
         }
     }
 
     fn follows(&self, key: &Key) -> bool {
-        let index = self.followers.index();
+        let index = self.followers.index.lock();
         let follower = index.followers.get(&self.number);
         follower.is_some_and(|follower| follower.followed.contains(key))
     }
@@ -247,7 +243,7 @@ impl FollowerGuard {
 
 impl Drop for FollowerGuard {
     fn drop(&mut self) {
-        let mut index = self.followers.index();
+        let mut index = self.followers.index.lock();
         if let Some(follower) = index.followers.remove(&self.number) {
             for key in &follower.followed {
                 index.leave(self.number, key);
@@ -555,7 +551,7 @@ mod tests {
         followers.on_missed();
         assert_eq!((due(&a).len(), due(&b).len()), (1, 1));
         drop((a, b));
-        let index = followers.index();
+        let index = followers.index.lock();
         assert!(index.followers.is_empty() && index.by_function.is_empty());
     }
 

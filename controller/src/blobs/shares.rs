@@ -8,7 +8,7 @@ use hearth_core::ids::{AccountId, Digest};
 use hearth_node::clock::SharedClock;
 use hearth_node::disk::DiskBudget;
 use hearth_node::share::share_of;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// The space of the smallest file.
 const BLOCK_BYTES: u64 = 4_096;
@@ -124,10 +124,6 @@ impl UploadShares {
         }
     }
 
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock()
-    }
-
     /// Counts a blob for its account, which refers to the blobs in `referenced` already. Drop the
     /// result when the blob is written.
     pub(crate) fn admit(
@@ -135,7 +131,7 @@ impl UploadShares {
         blob: NewBlob<'_>,
         referenced: BTreeMap<Digest, u64>,
     ) -> Result<RunningUpload<'_>, ShareError> {
-        let mut ledger = self.ledger();
+        let mut ledger = self.ledger.lock();
         let now_ms = self.clock.monotonic_ms();
         ledger.expire(now_ms, self.lifetime);
         ledger.check(blob, referenced, self.disk.space().available_bytes())?;
@@ -157,7 +153,7 @@ pub(crate) struct RunningUpload<'a> {
 
 impl Drop for RunningUpload<'_> {
     fn drop(&mut self) {
-        let mut ledger = self.shares.ledger();
+        let mut ledger = self.shares.ledger.lock();
         ledger.unwritten = ledger.unwritten.saturating_sub(self.bytes);
     }
 }

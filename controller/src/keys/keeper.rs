@@ -15,7 +15,7 @@ use hearth_node::blocking;
 use hearth_node::credentials::{IdentityKey, KeyPurpose, KeyRing, KeySet, MasterKey, Vault};
 use hearth_node::health::Health;
 use hearth_node::random::SharedRandom;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{load, read_ring, write_ring};
@@ -147,10 +147,6 @@ impl KeyKeeper {
         self.active.borrow().as_ref().map(|keys| keys.set.clone())
     }
 
-    fn configured(&self) -> MutexGuard<'_, MasterKey> {
-        self.configured.lock()
-    }
-
     /// Adopts the key ring in this controller's copy of the state, and returns the keys.
     pub(crate) async fn refresh(
         self: &Arc<Self>,
@@ -172,7 +168,7 @@ impl KeyKeeper {
     /// Adopts a ring that the current master key decrypts. So the holder of a former key cannot
     /// replace the keys, and an older ring in the log is not adopted again. Blocks.
     fn adopt(&self, ring: &KeyRing) -> Result<KeySet, KeyError> {
-        let configured = self.configured();
+        let configured = self.configured.lock();
         let current = self.current();
         let master = current.as_ref().map_or(&*configured, |keys| &keys.master);
         let keys = ring.decrypt(master).ok_or(KeyError::OtherMasterKey)?;
@@ -194,7 +190,7 @@ impl KeyKeeper {
     /// Removes the access of former master keys to the disk, if `generation` is the current one.
     /// Returns whether a former key still has access. Blocks.
     pub(crate) fn retire_former(&self, generation: u64) -> Result<bool, KeyError> {
-        let mut configured = self.configured();
+        let mut configured = self.configured.lock();
         if let Some(keys) = self.current().filter(|keys| keys.generation == generation) {
             self.save(&keys, &keys.master)?;
             *configured = keys.master;
@@ -233,7 +229,7 @@ impl KeyKeeper {
 
     /// Proposes this controller's keys, or new ones, as the cluster's first ring.
     async fn propose(&self, consensus: &Consensus<ReplicatedState>) {
-        let generate = || KeySet::generate(self.configured().clone(), &self.random);
+        let generate = || KeySet::generate(self.configured.lock().clone(), &self.random);
         let keys = self.current().unwrap_or_else(generate);
         let body = JsonBody::from_value(&keys.encrypt(&[], &self.random));
         let content = DocumentContent {

@@ -16,7 +16,7 @@ use hearth_core::messages::{
 use hearth_core::planted::{self, PlantedBug};
 use hearth_node::clock::SharedClock;
 use hearth_node::shutdown::Shutdown;
-use parking_lot::{Mutex as StdMutex, MutexGuard};
+use parking_lot::Mutex as StdMutex;
 use tokio::sync::{Mutex, oneshot, watch};
 use tracing::info;
 
@@ -106,23 +106,17 @@ struct ConsumerQueue {
 /// A guard that marks messages, by sequence number, while their leases are being committed.
 struct LeasingGuard<'l>(&'l ConsumerQueue, Vec<u64>);
 
-impl ConsumerQueue {
-    fn leasing(&self) -> MutexGuard<'_, BTreeSet<u64>> {
-        self.leasing.lock()
-    }
-}
-
 impl<'l> LeasingGuard<'l> {
     fn begin(line: &'l ConsumerQueue, chosen: &[LeaseId]) -> Self {
         let numbers: Vec<u64> = chosen.iter().map(|lease| lease.number).collect();
-        line.leasing().extend(&numbers);
+        line.leasing.lock().extend(&numbers);
         Self(line, numbers)
     }
 }
 
 impl Drop for LeasingGuard<'_> {
     fn drop(&mut self) {
-        let mut leasing = self.0.leasing();
+        let mut leasing = self.0.leasing.lock();
         self.1.iter().for_each(|number| _ = leasing.remove(number));
     }
 }
@@ -184,7 +178,7 @@ impl Leases {
             let mut order = line.order.lock().await;
             let now = UnixMs(self.clock.unix_ms());
             self.check_in_flight(&query.want, now)?;
-            query.want.except = line.leasing().clone();
+            query.want.except = line.leasing.lock().clone();
             let (chosen, due) = self.choose(&mut order, &query.want, now);
             if !chosen.is_empty() {
                 let leasing = query.want.only.as_ref();

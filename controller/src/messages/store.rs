@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::{io, mem};
 
 use hearth_core::messages::OrderedStore;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::raft::storage::{StateEngine, StateView};
@@ -118,10 +118,6 @@ impl DiskStore {
         })
     }
 
-    fn buffer(&self) -> MutexGuard<'_, WriteBuffer> {
-        self.buffer.lock()
-    }
-
     fn or_fail<T: Default>(&self, result: io::Result<T>) -> T {
         result.unwrap_or_else(|error| {
             let reason = format!("the store of the message log has failed: {error}");
@@ -132,12 +128,12 @@ impl DiskStore {
 
     /// Returns the index of the last applied command.
     pub(super) fn applied(&self) -> u64 {
-        self.buffer().applied
+        self.buffer.lock().applied
     }
 
     /// Records that all writes up to the command `index` are complete.
     pub(super) fn complete(&self, index: u64) {
-        let mut buffer = self.buffer();
+        let mut buffer = self.buffer.lock();
         buffer.applied = index;
         if buffer.bytes >= BUFFER_BYTES {
             drop(buffer);
@@ -148,7 +144,7 @@ impl DiskStore {
     /// Writes the buffer to the database, and returns the database. Returns `None` after a failure,
     /// because the buffer may then be wrong.
     pub(super) fn flush(&self) -> Option<Arc<dyn StateEngine>> {
-        let mut buffer = self.buffer();
+        let mut buffer = self.buffer.lock();
         if self.failure.borrow().is_some() {
             return None;
         }
@@ -170,7 +166,7 @@ impl OrderedStore for DiskStore {
     }
 
     fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
-        let buffer = self.buffer();
+        let buffer = self.buffer.lock();
         match buffer.changes.get(key) {
             Some(value) => value.clone(),
             None => self.or_fail(buffer.view.get(key)),
@@ -192,11 +188,11 @@ impl OrderedStore for DiskStore {
     }
 
     fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<Vec<u8>> {
-        self.or_fail(self.buffer().keys(from, to, limit))
+        self.or_fail(self.buffer.lock().keys(from, to, limit))
     }
 
     fn first_keys(&self, prefix: &[u8], to: &[u8], limit: usize) -> Vec<Vec<u8>> {
-        let mut buffer = self.buffer();
+        let mut buffer = self.buffer.lock();
         let known = buffer.starts.get(prefix);
         let from = known.map_or(prefix, |start| start.key.as_slice()).to_vec();
         let keys = self.or_fail(buffer.keys(&from, to, limit));
@@ -303,7 +299,7 @@ mod tests {
                 read(b"e");
             }
             read(&[&b"d"[..], &queue.to_be_bytes()[..]].concat());
-            let buffer = disk.buffer();
+            let buffer = disk.buffer.lock();
             assert!(buffer.starts.contains_key(&b"e"[..]), "{queue}");
             assert!(buffer.starts.len() <= STARTS_MAX);
         }

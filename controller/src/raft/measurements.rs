@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hearth_core::ids::MonotonicMs;
 use hearth_node::clock::SharedClock;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::types::Vote;
@@ -47,10 +47,6 @@ impl Measurements {
         })
     }
 
-    fn state(&self) -> MutexGuard<'_, MeasurementState> {
-        self.state.lock()
-    }
-
     fn now(&self) -> MonotonicMs {
         MonotonicMs(self.clock.monotonic_ms())
     }
@@ -72,13 +68,13 @@ impl Measurements {
             tracing::debug!(ms, "a flush of the log was slow");
         }
         let now = self.now();
-        self.state().flush.add(ms, now);
+        self.state.lock().flush.add(ms, now);
     }
 
     /// Records a message from the leader with this vote.
     pub(super) fn on_leader_message(&self, leader: Vote) {
         let now = self.now();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some((_, at)) = state.last.filter(|(vote, _)| *vote == leader) {
             state.gap.add(now.since(at), now);
         }
@@ -89,7 +85,7 @@ impl Measurements {
 
     pub(super) fn measured(&self) -> RecentLatencies {
         let now = self.now();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         RecentLatencies {
             flush_ms: state.flush.get(now),
             gap_ms: state.gap.get(now),
@@ -100,7 +96,7 @@ impl Measurements {
     /// [`election::START_TIMEOUT_MS`].
     pub(super) fn on_restart(&self) {
         let now = self.now();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.hold_until = now.plus(election::START_TIMEOUT_MS);
     }
 
@@ -108,7 +104,7 @@ impl Measurements {
     pub(super) fn voted(&self) {
         let hold = election::after_vote_ms(self.measured());
         let until = self.now().plus(hold);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.hold_until = state.hold_until.max(until);
         drop(state);
         self.wakeup.notify_one();
@@ -119,7 +115,7 @@ impl Measurements {
     fn time_until_election(&self) -> Duration {
         let timeout = election::leader_timeout_ms(self.measured());
         let now = self.now();
-        let state = self.state();
+        let state = self.state.lock();
         let silent = state.last.map(|(_, at)| now.since(at));
         let left = silent.map_or(0, |silent| timeout.saturating_sub(silent));
         Duration::from_millis(left.max(state.hold_until.since(now)))

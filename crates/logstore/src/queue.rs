@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use hearth_core::logs::StreamName;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::event::{GroupKey, NewEvent};
@@ -92,10 +92,6 @@ impl Queue {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Queues as many events as there is room for. The events are copied, so that they do not keep
     /// the caller's larger buffer in memory.
     pub(crate) fn append(
@@ -115,7 +111,7 @@ impl Queue {
                 events: copy(&events[..accepted]),
                 cost,
             };
-            let mut state = self.state();
+            let mut state = self.state.lock();
             if state.taken.is_closed {
                 // The queue was closed while the events were being copied. Drop them, because the
                 // writer may already have drained the queue for the last time.
@@ -142,7 +138,7 @@ impl Queue {
         stream: &StreamName,
         events: &[NewEvent<'_>],
     ) -> (usize, usize) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let capacity = if state.taken.is_closed {
             0
         } else {
@@ -182,24 +178,24 @@ impl Queue {
     /// Tells the writer that events of a group were deleted. The set of such groups needs no limit
     /// of its own, because it only has groups that are in the index.
     pub(crate) fn note_deleted(&self, group: GroupKey) {
-        self.state().taken.deleted.insert(group);
+        self.state.lock().taken.deleted.insert(group);
         self.wake.notify_one();
     }
 
     /// Returns the number of batches appended since the store was opened.
     pub(crate) fn appended(&self) -> u64 {
-        self.state().taken.appended
+        self.state.lock().taken.appended
     }
 
     /// Counts events that could not be written.
     pub(crate) fn count_dropped(&self, events: u64) {
-        self.state().dropped += events;
+        self.state.lock().dropped += events;
     }
 
     /// Takes all waiting events.
     pub(crate) fn take(&self) -> DrainedEvents {
         let taken = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let next = DrainedEvents {
                 is_closed: state.taken.is_closed,
                 appended: state.taken.appended,
@@ -215,7 +211,7 @@ impl Queue {
         }
         // Release only the drained batches' reservations. Batches that are still being copied keep
         // theirs.
-        let mut state = self.state();
+        let mut state = self.state.lock();
         for (group, cost) in costs {
             state.waiting.subtract(group, cost);
         }
@@ -225,7 +221,7 @@ impl Queue {
 
     /// Closes the queue. From now on all events are dropped.
     pub(crate) fn close(&self) {
-        self.state().taken.is_closed = true;
+        self.state.lock().taken.is_closed = true;
         self.wake.notify_one();
         self.hurry.notify_one();
     }
@@ -251,7 +247,7 @@ impl Queue {
 
     /// Returns the bytes that wait, and the number of events that were dropped since the start.
     pub(crate) fn counts(&self) -> (usize, u64) {
-        let state = self.state();
+        let state = self.state.lock();
         (state.waiting.all, state.dropped)
     }
 }

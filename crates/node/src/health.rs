@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::watch;
 
@@ -50,20 +50,17 @@ pub struct HealthReport {
 }
 
 impl Health {
-    fn state(&self) -> MutexGuard<'_, HealthState> {
-        self.state.lock()
-    }
-
     /// Adds or changes a condition of readiness.
     pub fn set_ready(&self, name: &str, ready: bool, reason: impl Into<String>) {
         let reason = reason.into();
-        self.state()
+        self.state
+            .lock()
             .conditions
             .insert(name.to_owned(), Condition { ready, reason });
     }
 
     pub(crate) fn watch_disk(&self, disk: DiskBudget) {
-        self.state().disk = Some(disk);
+        self.state.lock().disk = Some(disk);
     }
 
     /// Marks the process as failed permanently. Only a restart helps then. See [`Health::failed`].
@@ -76,7 +73,7 @@ impl Health {
             }
             is_first
         });
-        self.state().failures.insert(name.to_owned(), reason);
+        self.state.lock().failures.insert(name.to_owned(), reason);
     }
 
     /// Waits for the first failure, if there ever is one, and returns it. The caller must terminate
@@ -94,7 +91,7 @@ impl Health {
     /// Returns the response to `/readyz`: every condition holds and the process is alive.
     pub fn readiness(&self) -> HealthReport {
         let mut report = self.liveness();
-        for (name, condition) in &self.state().conditions {
+        for (name, condition) in &self.state.lock().conditions {
             // A liveness failure must not be overwritten by a readiness condition of the same name
             // that says "ready".
             let known = report.conditions.get(name);
@@ -103,7 +100,7 @@ impl Health {
             }
         }
         // A node with a full disk stays ready, because deletions must reach it.
-        let disk = self.state().disk.clone();
+        let disk = self.state.lock().disk.clone();
         if let Some(DiskSpace { free_bytes, .. }) = disk
             .map(|disk| disk.space())
             .filter(|space| space.is_exhausted())
@@ -120,7 +117,7 @@ impl Health {
 
     /// Returns the response to `/healthz`: the process is alive until a component fails.
     pub fn liveness(&self) -> HealthReport {
-        let state = self.state();
+        let state = self.state.lock();
         let mut conditions = BTreeMap::new();
         for (name, reason) in &state.failures {
             let reason = reason.clone();

@@ -10,7 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
@@ -156,16 +156,10 @@ struct Family {
     table: Arc<Mutex<Table>>,
 }
 
-impl Family {
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock()
-    }
-}
-
 impl Collector for Family {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
-        let is_counter = self.table().aggregation == Aggregation::Counter;
-        let values = self.table().scrape(self.labels.len());
+        let is_counter = self.table.lock().aggregation == Aggregation::Counter;
+        let values = self.table.lock().scrape(self.labels.len());
         let metric_type = if is_counter {
             MetricType::Counter
         } else {
@@ -233,9 +227,9 @@ impl TopMetric {
         let accounts = samples
             .iter()
             .map(|(labels, value)| (without_resource(labels), *value));
-        self.by_account.table().update(accounts, now_ms);
+        self.by_account.table.lock().update(accounts, now_ms);
         if let Some(family) = &self.by_resource {
-            family.table().update(samples.into_iter(), now_ms);
+            family.table.lock().update(samples.into_iter(), now_ms);
         }
     }
 }

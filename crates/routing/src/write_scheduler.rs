@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hearth_core::ids::AccountId;
 use hearth_node::clock::SharedClock;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
 use crate::rules::write_window::{WAIT_MAX_US, WriteWindow};
@@ -62,14 +62,10 @@ impl WriteScheduler {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Waits until a write may be sent.
     pub(crate) async fn admit(&self, account: &AccountId, bytes: usize) -> WritePermit<'_> {
         let (bytes, now) = (bytes as u64, self.clock.monotonic_us());
-        let queue = self.state().arrive(account, bytes, now);
+        let queue = self.state.lock().arrive(account, bytes, now);
         // The permit exists before the wait, so that a cancelled write is removed too.
         let mut permit = WritePermit {
             scheduler: self,
@@ -82,7 +78,7 @@ impl WriteScheduler {
             // Harmless: A write that has waited for the longest time is sent anyway.
             let _ = tokio::time::timeout(Duration::from_micros(WAIT_MAX_US), waiting).await;
         }
-        self.state().window.start(account, bytes);
+        self.state.lock().window.start(account, bytes);
         permit.started = Some(self.clock.monotonic_us());
         permit
     }
@@ -91,7 +87,7 @@ impl WriteScheduler {
         let _first = queue.first.acquire().await;
         loop {
             let now = self.clock.monotonic_us();
-            let delay = self.state().window.delay(account, bytes, now);
+            let delay = self.state.lock().window.delay(account, bytes, now);
             let Some(delay) = delay.map(Duration::from_micros) else {
                 return;
             };
@@ -116,14 +112,14 @@ impl WritePermit<'_> {
     pub(crate) fn succeed(self) {
         let now = self.scheduler.clock.monotonic_us();
         let took = now.saturating_sub(self.started.unwrap_or(now));
-        let mut state = self.scheduler.state();
+        let mut state = self.scheduler.state.lock();
         state.window.observe(&self.account, self.bytes, took, now);
     }
 }
 
 impl Drop for WritePermit<'_> {
     fn drop(&mut self) {
-        let mut state = self.scheduler.state();
+        let mut state = self.scheduler.state.lock();
         if self.started.is_some() {
             state.window.stop(&self.account, self.bytes);
         }

@@ -8,7 +8,7 @@ use hearth_kit::ArnScope;
 use hearth_records::Record;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_client::TraceServiceClient;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
@@ -97,13 +97,9 @@ impl Exporter {
         })
     }
 
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock()
-    }
-
     /// Queues a record if it is sampled.
     pub fn push(&self, account: &AccountId, record: &Record) {
-        self.queue().push(account, record);
+        self.queue.lock().push(account, record);
     }
 
     /// Sends the queued spans until `stop` completes, and then the remaining ones.
@@ -127,7 +123,7 @@ impl Exporter {
     async fn drain(&self, client: &TraceServiceClient<Channel>) {
         loop {
             let (batch, dropped) = {
-                let mut queue = self.queue();
+                let mut queue = self.queue.lock();
                 (queue.take_batch(), std::mem::take(&mut queue.dropped))
             };
             if dropped > 0 {

@@ -10,7 +10,7 @@ use hearth_core::ids::MonotonicMs;
 use hearth_core::limits::TIMEOUT_MAX_S;
 use hearth_node::clock::SharedClock;
 use hearth_routing::Budget;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 
 /// How many times a connection is checked for timeouts within the duration of its shortest timeout.
@@ -181,14 +181,10 @@ impl ExchangeTracker {
         MonotonicMs(self.clock.monotonic_ms())
     }
 
-    fn table(&self) -> MutexGuard<'_, ExchangeTable> {
-        self.table.lock()
-    }
-
     /// Starts an exchange for a new request.
     pub(super) fn begin(&self) -> Exchange {
         let now = self.now();
-        let mut table = self.table();
+        let mut table = self.table.lock();
         table.changed_at = now;
         let id = table.begin();
         Exchange {
@@ -220,7 +216,7 @@ impl ExchangeTracker {
         loop {
             tokio::time::sleep(pause).await;
             let now = self.now();
-            let overdue = self.table().overdue(now, limits());
+            let overdue = self.table.lock().overdue(now, limits());
             if let Some(overdue) = overdue {
                 return overdue;
             }
@@ -257,20 +253,20 @@ impl Exchange {
     /// Records that from now on the client has data to read.
     pub(super) fn mark_waiting_for_client(&self) {
         let now = self.of.now();
-        self.of.table().open.insert(self.id, Some(now));
+        self.of.table.lock().open.insert(self.id, Some(now));
     }
 
     /// Records that the client has read all data so far and that the gateway is producing more, so
     /// this time does not count as a client stall.
     pub(super) fn work(&self) {
-        self.of.table().open.insert(self.id, None);
+        self.of.table.lock().open.insert(self.id, None);
     }
 }
 
 impl Drop for Exchange {
     fn drop(&mut self) {
         let now = self.of.now();
-        self.of.table().end(self.id, now);
+        self.of.table.lock().end(self.id, now);
         if let Some(in_flight) = &self.counted {
             in_flight.dec();
         }

@@ -8,7 +8,7 @@ use futures::StreamExt as _;
 use hearth_core::ids::AccountId;
 use hearth_kit::{BackgroundTaskFuture, Context};
 use hearth_logs::InputLogEvent;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tracing::info;
 
@@ -104,10 +104,6 @@ pub struct AuditBuffer {
 }
 
 impl AuditBuffer {
-    fn queues(&self) -> MutexGuard<'_, Queues> {
-        self.queues.lock()
-    }
-
     /// Adds the event of a call, unless it is a data event. Returns `false` if it was dropped
     /// because the buffer is full.
     pub fn record(&self, call: &ApiCall, outcome: CallOutcome<'_>) -> bool {
@@ -122,7 +118,7 @@ impl AuditBuffer {
                 message: serde_json::to_string(&call.to_event(outcome, account))
                     .expect("an event has only strings and JSON values"),
             };
-            has_room &= self.queues().push(account, event);
+            has_room &= self.queues.lock().push(account, event);
         }
         self.has_events.notify_one();
         has_room
@@ -131,14 +127,14 @@ impl AuditBuffer {
     /// Writes one batch of each account, and returns whether all writes succeeded.
     async fn write_round(&self, cx: &Context) -> bool {
         let _writing = self.writing.lock().await;
-        let accounts: Vec<AccountId> = self.queues().accounts.keys().cloned().collect();
+        let accounts: Vec<AccountId> = self.queues.lock().accounts.keys().cloned().collect();
         let writes = futures::stream::iter(accounts).map(|account| self.write(cx, account));
         let results: Vec<bool> = writes.buffer_unordered(ACCOUNTS_AT_A_TIME).collect().await;
         !results.contains(&false)
     }
 
     async fn write(&self, cx: &Context, account: AccountId) -> bool {
-        let batch = self.queues().batch(&account);
+        let batch = self.queues.lock().batch(&account);
         let count = batch.len();
         let record = cx.platform.mirror().account(&account);
         // Late events must not create the log group of a deleted account again.
@@ -148,7 +144,7 @@ impl AuditBuffer {
             log_group(cx, &account).append(batch).await
         };
         match &written {
-            Ok(()) => self.queues().remove(&account, count),
+            Ok(()) => self.queues.lock().remove(&account, count),
             Err(error) => info!(%account, %error, "audit events were not stored yet"),
         }
         written.is_ok()
@@ -156,7 +152,7 @@ impl AuditBuffer {
 
     /// Returns the size of the buffered events.
     pub fn bytes(&self) -> usize {
-        self.queues().bytes
+        self.queues.lock().bytes
     }
 }
 

@@ -14,7 +14,7 @@ use hearth_core::store::TRANSACTION_MAX;
 use hearth_kit::{
     BackgroundTaskFuture, Context, DocumentType, NewDocument, PeriodicTaskFuture, transact,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
@@ -63,10 +63,6 @@ impl Default for LastUseTracker {
 }
 
 impl LastUseTracker {
-    fn pending(&self) -> MutexGuard<'_, BTreeMap<(AccountId, String), PendingUse>> {
-        self.pending.lock()
-    }
-
     /// Notes that an access key or a role was used for a service.
     pub fn record(&self, account: &AccountId, id: &str, service: &str, now_ms: u64) {
         let mut hasher = DefaultHasher::new();
@@ -79,7 +75,7 @@ impl LastUseTracker {
             return;
         }
         slot.store(digest, Relaxed);
-        let (key, mut pending) = ((account.clone(), id.to_owned()), self.pending());
+        let (key, mut pending) = ((account.clone(), id.to_owned()), self.pending.lock());
         let due_ms = pending.get(&key).map(|known| known.due_ms);
         if due_ms.is_some() || pending.len() < PENDING_MAX {
             let last = LastUse {
@@ -98,7 +94,7 @@ impl LastUseTracker {
     /// Returns the uses that are to be written by `until_ms`, and counts them as written.
     fn take_due(&self, until_ms: u64) -> BTreeMap<AccountId, Vec<(String, LastUse)>> {
         let mut due = BTreeMap::<_, Vec<_>>::new();
-        self.pending().retain(|(account, id), noted| {
+        self.pending.lock().retain(|(account, id), noted| {
             if noted.due_ms > until_ms {
                 return true;
             }
@@ -114,7 +110,7 @@ impl LastUseTracker {
     }
 
     fn retry(&self, account: &AccountId, uses: &[(String, LastUse)]) {
-        let mut pending = self.pending();
+        let mut pending = self.pending.lock();
         for (id, _) in uses {
             if let Some(noted) = pending.get_mut(&(account.clone(), id.clone())) {
                 noted.is_written = false;
@@ -127,7 +123,7 @@ impl LastUseTracker {
 pub(super) async fn read(cx: &Context, id: &str) -> Result<Option<LastUse>, ApiError> {
     let stored = cx.get::<LastUse>(id).await?.map(|found| found.value);
     let key = (cx.account().clone(), id.to_owned());
-    let pending = cx.part::<LastUseTracker>().pending();
+    let pending = cx.part::<LastUseTracker>().pending.lock();
     let local = pending.get(&key).map(|noted| noted.last.clone());
     Ok(stored.into_iter().chain(local).max_by_key(|last| last.at.0))
 }
@@ -230,6 +226,6 @@ mod tests {
             written.extend(due.map(|(_, last)| (second, last.at.0 / 1_000)));
         }
         assert_eq!(written, [(0, 0), (60, 60), (120, 89)]);
-        assert!(tracker.pending().is_empty());
+        assert!(tracker.pending.lock().is_empty());
     }
 }

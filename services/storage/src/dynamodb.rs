@@ -21,7 +21,7 @@ use hearth_node::clock::SharedClock;
 use hearth_node::telemetry::admit_log_line;
 use hearth_node::{NodeEnv, blocking};
 use http::StatusCode;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rusqlite::Connection;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -137,10 +137,6 @@ fn no_space(error: impl ToString) -> DynoxideError {
 }
 
 impl Tables {
-    fn writer(&self) -> MutexGuard<'_, Connection> {
-        self.writer.lock()
-    }
-
     /// Checks and executes an operation. Returns `None` if there is no such operation.
     fn execute(
         &self,
@@ -149,7 +145,7 @@ impl Tables {
         text: &str,
     ) -> Option<dynoxide::Result<String>> {
         let effect = Effect::of_request(operation, text);
-        let mut writer = (!effect.is_read).then(|| self.writer());
+        let mut writer = (!effect.is_read).then(|| self.writer.lock());
         if !effect.is_read && !effect.adds_data {
             self.space.make_room();
         }
@@ -293,10 +289,10 @@ impl Backend for Tables {
         if let Err(error) = streams::trim(&self.file, self.clock.unix_ms()) {
             warn!(%error, "old records of DynamoDB's streams cannot be deleted");
         }
-        if let Err(error) = space::count_tables(&mut self.writer()) {
+        if let Err(error) = space::count_tables(&mut self.writer.lock()) {
             warn!(%error, "the space of DynamoDB's tables cannot be counted");
         }
-        while self.space.settle(Self::NAME, &self.writer()) {}
+        while self.space.settle(Self::NAME, &self.writer.lock()) {}
     }
 }
 

@@ -14,7 +14,7 @@ use hearth_core::metrics::{
     Metric, MetricListQuery, MetricRow, Point, Query, RequestedMetric, Stats,
 };
 use hearth_logstore::segment::SegmentRecord;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rusqlite::types::Type;
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Result, Transaction, params};
 use tracing::warn;
@@ -202,13 +202,9 @@ impl MetricDatabase {
         })
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock()
-    }
-
     /// Adds values to the stored ones. Returns the number of values dropped for lack of space.
     pub(super) fn add(&self, account: &AccountId, points: &[Point], now_s: u64) -> Result<u32> {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         self.may_have_changes.store(true, Ordering::Release);
         let Inner {
             connection,
@@ -259,7 +255,7 @@ impl MetricDatabase {
 
     /// Returns the values that match a query.
     pub(super) fn read(&self, account: &AccountId, query: &Query) -> Result<Vec<MetricRow>> {
-        let inner = self.inner();
+        let inner = self.inner.lock();
         // Read in one transaction. Otherwise each of several thousand statements would lock the
         // database file separately.
         let connection = &inner.connection.unchecked_transaction()?;
@@ -301,7 +297,7 @@ impl MetricDatabase {
         let namespace = listing.namespace.as_deref();
         let begin = namespace.map_or_else(String::new, |namespace| format!("{namespace}\n"));
         let after = listing.after.as_str().max(&begin);
-        let inner = self.inner();
+        let inner = self.inner.lock();
         let mut select = inner.connection.prepare_cached(
             "SELECT DISTINCT key FROM metrics WHERE account = ?1 AND key > ?2 AND last >= ?3 ORDER BY key",
         )?;
@@ -323,7 +319,7 @@ impl MetricDatabase {
 
     /// Deletes values that are too old, and the oldest days if the space is full.
     pub(super) fn clean(&self, now_s: u64) -> Result<()> {
-        self.free(&mut self.inner(), now_s)
+        self.free(&mut self.inner.lock(), now_s)
     }
 
     fn free(&self, inner: &mut Inner, now_s: u64) -> Result<()> {
@@ -366,7 +362,7 @@ impl ChangeSource for MetricDatabase {
     }
 
     fn accounts(&self) -> Result<Vec<AccountId>> {
-        let inner = self.inner();
+        let inner = self.inner.lock();
         let all = changes::accounts(&inner.connection)?;
         self.may_have_changes
             .store(!all.is_empty(), Ordering::Release);
@@ -374,7 +370,7 @@ impl ChangeSource for MetricDatabase {
     }
 
     fn changes(&self, account: &AccountId) -> Result<ChangedRows> {
-        changes::read(&self.inner().connection, CHANGES, account, |row| {
+        changes::read(&self.inner.lock().connection, CHANGES, account, |row| {
             let (at_s, stats) = (unsigned(row.get(3)?), stats(row, 4, true)?);
             let record = SegmentRecord::from_stats(self.source, row.get(2)?, at_s, &stats);
             Ok((row.get(1)?, record))
@@ -382,13 +378,13 @@ impl ChangeSource for MetricDatabase {
     }
 
     fn mark_all(&self) -> Result<()> {
-        let inner = self.inner();
+        let inner = self.inner.lock();
         self.may_have_changes.store(true, Ordering::Release);
         inner.connection.execute_batch(MARK_ALL)
     }
 
     fn acknowledge(&self, account: &AccountId, last: i64) -> Result<()> {
-        changes::acknowledge(&self.inner().connection, account, last)
+        changes::acknowledge(&self.inner.lock().connection, account, last)
     }
 }
 

@@ -169,19 +169,15 @@ fn frame(frame: Frame) -> pb::WorkerFrame {
 }
 
 impl Outbox {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Records that the gateway expects a response. Returns false if the id is in use.
     pub(crate) fn expect(&self, id: u64) -> bool {
-        self.state().wanted.insert(id)
+        self.state.lock().wanted.insert(id)
     }
 
     /// Records that the gateway wants a streamed response, with at most this many bytes in flight.
     pub(crate) fn open_window(&self, id: u64, bytes: u32) -> Arc<SendWindow> {
         let window = SendWindow::new(bytes);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.wanted.contains(&id) {
             state.windows.insert(id, Arc::clone(&window));
         } else {
@@ -192,14 +188,14 @@ impl Outbox {
 
     /// Adds `bytes` of credit to the flow-control window of a streamed response.
     pub(crate) fn credit(&self, id: u64, bytes: u32) {
-        if let Some(window) = self.state().windows.get(&id) {
+        if let Some(window) = self.state.lock().windows.get(&id) {
             window.add(bytes);
         }
     }
 
     /// Sends a part of a response, if the gateway still expects it.
     pub(super) fn send_part(&self, id: u64, payload: Bytes, content_type: &str) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.closed || !state.wanted.contains(&id) {
             return;
         }
@@ -217,7 +213,7 @@ impl Outbox {
     /// Cancels an invocation whose caller has disconnected. Returns false if the response was
     /// already sent. In that case the gateway ignores the sandbox state attached to the response.
     pub(crate) fn cancel(&self, id: u64) -> bool {
-        let was_wanted = self.state().remove_expected(id).is_some();
+        let was_wanted = self.state.lock().remove_expected(id).is_some();
         if !was_wanted {
             self.is_in_doubt.store(true, Ordering::Release);
         }
@@ -257,7 +253,7 @@ impl Outbox {
 
     /// Sends the response, if the gateway still expects it.
     pub(crate) fn respond(&self, id: u64, outcome: InvocationOutcome) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.closed {
             return;
         }
@@ -312,7 +308,7 @@ impl Outbox {
 
     /// Sends a rejection, if the gateway still expects a response.
     pub(crate) fn reject(&self, id: u64, reason: pb::invoke_rejection::Reason, free: IdleReport) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.closed || state.remove_expected(id).is_none() {
             return;
         }
@@ -333,7 +329,7 @@ impl Outbox {
 
     /// Sends a frame that is not a response. The caller must limit how often it sends such frames.
     pub(crate) fn send_frame(&self, what: Frame) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.closed {
             state.small.push_back(frame(what));
         }
@@ -344,7 +340,7 @@ impl Outbox {
     /// Resets the record of what the gateway knows, because a gateway that has requested sandboxes
     /// assumes less capacity until it gets a new load report.
     pub(super) fn on_start_requested(&self) {
-        self.state().known = GatewayView::default();
+        self.state.lock().known = GatewayView::default();
     }
 
     /// Sends a load report with the changes that the gateway does not know yet. Sends nothing if
@@ -359,7 +355,7 @@ impl Outbox {
             // The gateway forgets the versions that a complete report does not name.
             self.counted().forget_reported();
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.closed {
             return;
         }
@@ -400,7 +396,7 @@ impl Outbox {
     /// from the response. If the response takes longer, [`Outbox::ack_long_invocations`]
     /// acknowledges the invocation.
     pub(crate) fn mark_started(&self, id: u64, pool: &PoolKey) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.closed {
             return;
         }
@@ -429,7 +425,7 @@ impl Outbox {
     /// Acknowledges the invocations that were running at the last check and still are. Returns
     /// whether another check is necessary.
     fn ack_still_running(&self) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let State { open, wanted, .. } = &mut *state;
         let lasting = open.take_long_running(|id| wanted.contains(id));
         let is_watched = open.needs_check();
@@ -445,7 +441,7 @@ impl Outbox {
     /// Sends the stream's closing frame, after which the worker reads no more frames. When the
     /// gateway receives it, the gateway reassigns all unacknowledged invocations to other workers.
     pub(super) fn send_closing(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.closed {
             let State { open, wanted, .. } = &mut *state;
             let running = open.take_all(|id| wanted.contains(id));
@@ -461,14 +457,14 @@ impl Outbox {
     /// full. Streamed parts and large responses do not count, because they do not block small
     /// frames.
     pub(crate) fn is_read(&self) -> bool {
-        self.state().small.len() < FRAMES_MAX
+        self.state.lock().small.len() < FRAMES_MAX
     }
 
     /// Waits while the queue is full.
     pub(crate) async fn wait_for_capacity(&self) {
         loop {
             let capacity_freed = self.capacity_freed.notified();
-            if !self.state().is_full() {
+            if !self.state.lock().is_full() {
                 return;
             }
             capacity_freed.await;
@@ -477,7 +473,7 @@ impl Outbox {
 
     /// Closes the queue to new frames. Queued frames are still sent.
     fn close(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.closed = true;
         state.wanted.clear();
         for (_, window) in state.windows.drain() {
@@ -491,7 +487,7 @@ impl Outbox {
     /// Closes the queue and drops its frames, because the gateway no longer reads.
     fn abandon(&self) {
         self.close();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let unread = (
             std::mem::take(&mut state.small),
             std::mem::take(&mut state.big),
@@ -505,7 +501,7 @@ impl Outbox {
 
     fn poll(&self, cx: &mut Context<'_>) -> Poll<Option<pb::WorkerFrame>> {
         self.reader.register(cx.waker());
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let was_full = state.is_full();
         match state.pop() {
             Some(frame) => {
@@ -603,7 +599,7 @@ mod tests {
                 (1, 1, true),
             ]
         );
-        assert_eq!(outbox.state().bytes, 0);
+        assert_eq!(outbox.state.lock().bytes, 0);
     }
 
     #[test]
@@ -632,7 +628,7 @@ mod tests {
             frames,
             [(1, FRAME_BYTES - 10, false), (1, FRAME_BYTES, true)]
         );
-        assert_eq!(outbox.state().bytes, 0);
+        assert_eq!(outbox.state.lock().bytes, 0);
         // No caller waits any more. The parts are dropped, and no sender is blocked.
         assert!(
             parts
@@ -679,7 +675,7 @@ mod tests {
                 (2, 0, true),
             ]
         );
-        assert_eq!(outbox.state().bytes, 0);
+        assert_eq!(outbox.state.lock().bytes, 0);
     }
 
     #[test]
@@ -723,7 +719,7 @@ mod tests {
         assert!(outbox.cancel(1));
         assert!(sending.now_or_never().is_some());
         outbox.credit(1, 5);
-        assert!(outbox.state().windows.is_empty());
+        assert!(outbox.state.lock().windows.is_empty());
     }
 
     fn pool() -> PoolKey {
@@ -814,7 +810,7 @@ mod tests {
         assert!(outbox.wait_for_capacity().now_or_never().is_some());
         drop(stream);
         outbox.send_frame(Frame::Load(pb::Load::default()));
-        assert!(outbox.state().small.is_empty());
+        assert!(outbox.state.lock().small.is_empty());
     }
 
     #[test]
@@ -827,7 +823,7 @@ mod tests {
         assert!(capacity_freed.as_mut().now_or_never().is_none());
         drop(stream);
         assert!(capacity_freed.now_or_never().is_some());
-        let state = outbox.state();
+        let state = outbox.state.lock();
         assert!(state.small.is_empty() && state.big.is_empty());
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_core::limits::FRAME_BYTES;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::outbox::Outbox;
@@ -44,17 +44,13 @@ impl SendWindow {
         })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Acquires credit for at most `wanted` bytes. Waits until there is some. Returns `None` if no
     /// caller waits for the response any more.
     async fn take(&self, wanted: usize) -> Option<usize> {
         loop {
             let more = self.more.notified();
             {
-                let mut state = self.state();
+                let mut state = self.state.lock();
                 if state.is_closed {
                     return None;
                 }
@@ -72,7 +68,7 @@ impl SendWindow {
     /// Adds credit, because the gateway forwarded this number of bytes.
     pub(super) fn add(&self, bytes: u32) {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.left = state.left.saturating_add(bytes).min(WINDOW_MAX_BYTES);
         drop(state);
         self.more.notify_one();
@@ -81,7 +77,7 @@ impl SendWindow {
     /// Closes the window, because the response has ended or no caller waits for it. Returns whether
     /// a part was sent.
     pub(super) fn close(&self) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.is_closed = true;
         let is_used = state.is_used;
         drop(state);

@@ -25,7 +25,7 @@ use frames::{FrameDecoder, OutputChunk};
 use hearth_core::logs::{GroupName, LogFormat, LoggingConfig, StreamName};
 use hearth_core::tenant::TenantId;
 use hearth_node::clock::SharedClock;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use sink::{LinePosition, LogSink};
 use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 use tokio::sync::{mpsc, oneshot};
@@ -233,12 +233,8 @@ impl SandboxLog {
         self.sink.flush();
     }
 
-    fn tail(&self) -> MutexGuard<'_, LogTail> {
-        self.tail.lock()
-    }
-
     fn push(&self, bytes: &[u8]) {
-        self.tail().push(bytes);
+        self.tail.lock().push(bytes);
         self.version.push(bytes);
     }
 
@@ -332,7 +328,7 @@ impl SandboxLog {
     /// Drops the tail of the last invocation. Keeps a tail for the next one only if its caller
     /// wants it.
     pub(crate) fn begin_tail(&self, is_wanted: bool) {
-        *self.tail() = if is_wanted {
+        *self.tail.lock() = if is_wanted {
             LogTail::default()
         } else {
             LogTail::with_capacity(0)
@@ -341,7 +337,7 @@ impl SandboxLog {
 
     /// Returns the log tail collected so far, and starts a new one.
     pub(crate) fn take_tail(&self) -> Vec<u8> {
-        std::mem::take(&mut *self.tail()).into_bytes()
+        std::mem::take(&mut *self.tail.lock()).into_bytes()
     }
 
     /// Waits until the log has all output that the function has printed by now.

@@ -199,14 +199,10 @@ impl LogSink {
         &self.clock
     }
 
-    fn pending(&self) -> MutexGuard<'_, PendingEvents> {
-        self.pending.lock()
-    }
-
     /// Returns the pending events with the current time set, or `None` if no logs are stored.
     fn lock_pending(&self) -> Option<MutexGuard<'_, PendingEvents>> {
         self.store.as_ref()?;
-        let mut pending = self.pending();
+        let mut pending = self.pending.lock();
         pending.advance_clock(self.clock.unix_ms());
         Some(pending)
     }
@@ -301,7 +297,7 @@ impl LogSink {
     /// Returns the number of events that the store does not have yet.
     #[cfg(test)]
     pub(super) fn pending_events(&self) -> usize {
-        self.pending().events.len()
+        self.pending.lock().events.len()
     }
 
     /// Sends all pending events to the store. Neither waits nor fails. It only takes locks that
@@ -309,7 +305,7 @@ impl LogSink {
     pub(crate) fn flush(&self) {
         let _order = self.order.lock();
         let (text, events) = {
-            let mut pending = self.pending();
+            let mut pending = self.pending.lock();
             (
                 std::mem::take(&mut pending.text),
                 std::mem::take(&mut pending.events),

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use hearth_node::clock::SharedClock;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::sandbox::WeakSandbox;
@@ -32,13 +32,9 @@ pub(crate) struct Freezer {
 }
 
 impl Freezer {
-    fn list(&self) -> MutexGuard<'_, VecDeque<(u64, WeakSandbox)>> {
-        self.list.lock()
-    }
-
     /// Schedules a check at `at_us` of whether the sandbox is still idle and must be frozen.
     pub(super) fn push(&self, at_us: u64, sandbox: WeakSandbox) {
-        let mut list = self.list();
+        let mut list = self.list.lock();
         list.push_back((at_us, sandbox));
         let is_first = list.len() == 1;
         drop(list);
@@ -51,7 +47,7 @@ impl Freezer {
     pub(crate) async fn run(&self, clock: &SharedClock, after_us: u64) {
         let together_us = (after_us / TOGETHER_DIVISOR).clamp(TOGETHER_MIN_US, TOGETHER_MAX_US);
         loop {
-            let Some(at_us) = self.list().front().map(|(at_us, _)| *at_us) else {
+            let Some(at_us) = self.list.lock().front().map(|(at_us, _)| *at_us) else {
                 self.first.notified().await;
                 continue;
             };
@@ -79,7 +75,7 @@ impl Freezer {
     }
 
     fn pop_due(&self, now_us: u64) -> Option<WeakSandbox> {
-        let first = self.list().pop_front_if(|(at_us, _)| *at_us <= now_us);
+        let first = self.list.lock().pop_front_if(|(at_us, _)| *at_us <= now_us);
         first.map(|(_, sandbox)| sandbox)
     }
 }

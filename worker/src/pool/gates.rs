@@ -50,10 +50,6 @@ pub(crate) struct PermitGate {
 }
 
 impl PermitGate {
-    fn rules(&self) -> parking_lot::MutexGuard<'_, PoolGate> {
-        self.rules.lock()
-    }
-
     /// Records that this gate changed, for the next load report. The unused parameter ensures that
     /// the caller still holds the gate's lock.
     fn touch(&self, _rules: &PoolGate) {
@@ -64,7 +60,7 @@ impl PermitGate {
 
 impl PermitGate {
     fn report(&self, view: SessionView, now: MonotonicMs) -> (PoolKey, PoolReport, u64) {
-        let report = self.rules().report(view, now);
+        let report = self.rules.lock().report(view, now);
         let admitted = self.admitted.load(Ordering::Relaxed);
         (self.pool.clone(), report, admitted)
     }
@@ -101,7 +97,7 @@ impl HeldPermit {
 impl Drop for HeldPermit {
     fn drop(&mut self) {
         if let Some(permit) = self.permit.take() {
-            let mut rules = self.gate.rules();
+            let mut rules = self.gate.rules.lock();
             rules.release(permit);
             self.gate.touch(&rules);
         }
@@ -193,7 +189,7 @@ impl PermitGates {
             });
         };
         let (acquired, begin_before) = {
-            let mut rules = gate.rules();
+            let mut rules = gate.rules.lock();
             let acquired = rules.try_acquire(view, now);
             if matches!(acquired, AcquireResult::Permit(_)) {
                 gate.touch(&rules);
@@ -235,7 +231,7 @@ impl PermitGates {
         let gates = self.gates.read();
         let provisioned = gates.iter().filter(|(pool, _)| pool.provisioned.is_some());
         provisioned
-            .map(|(pool, gate)| (pool.clone(), gate.rules().last_ceiling(view, now)))
+            .map(|(pool, gate)| (pool.clone(), gate.rules.lock().last_ceiling(view, now)))
             .collect()
     }
 
@@ -243,7 +239,7 @@ impl PermitGates {
     pub(crate) fn on_grant(&self, grant: &Grant) -> bool {
         let view = self.current();
         let gate = self.find_or_create(&grant.pool);
-        let mut rules = gate.rules();
+        let mut rules = gate.rules.lock();
         let taken = rules.on_grant(grant, view, self.now());
         if taken {
             gate.touch(&rules);
@@ -257,7 +253,7 @@ impl PermitGates {
     pub(crate) fn on_shrink(&self, shrink: &ShrinkRequest) -> Option<ShrinkResponse> {
         let view = self.current();
         let gate = self.find_or_create(&shrink.pool);
-        let mut rules = gate.rules();
+        let mut rules = gate.rules.lock();
         let response = rules.on_shrink(shrink, self.worker, view, self.now());
         gate.touch(&rules);
         response
@@ -272,7 +268,7 @@ impl PermitGates {
     pub(crate) fn close_all(&self) -> Vec<ShrinkResponse> {
         let gates = self.all();
         let responses = gates.iter().map(|gate| {
-            let mut rules = gate.rules();
+            let mut rules = gate.rules.lock();
             let response = rules.give_back(&gate.pool, self.worker);
             gate.touch(&rules);
             response
@@ -298,7 +294,7 @@ impl PermitGates {
         gates.retain(|_, gate| {
             // A gate with only one reference can be removed safely, because that reference is in
             // the locked map, where no other code can reach it.
-            let rules = gate.rules();
+            let rules = gate.rules.lock();
             let closed = rules.is_idle_and_closed(view, now) && Arc::strong_count(gate) == 1;
             if closed {
                 let sequence = rules.report(view, now).sequence.0;

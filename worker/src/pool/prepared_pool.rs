@@ -13,7 +13,7 @@ use hearth_core::Backoff;
 use hearth_core::function::FunctionConfig;
 use hearth_core::ids::MonotonicMs;
 use hearth_core::limits::SANDBOX_PIDS;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -134,10 +134,6 @@ impl PreparedPool {
         }
     }
 
-    fn groups(&self) -> MutexGuard<'_, BTreeMap<PreparedKindId, PreparedGroup>> {
-        self.groups.lock()
-    }
-
     /// Updates the used memory, under the lock.
     fn update_used_memory(&self, groups: &BTreeMap<PreparedKindId, PreparedGroup>) {
         let used = groups.values().map(PreparedGroup::used_mib).sum();
@@ -158,7 +154,7 @@ impl PreparedPool {
             argv: argv.to_vec(),
             interface: interface.map(|interface| interface.as_ptr().addr()),
         };
-        let mut groups = self.groups();
+        let mut groups = self.groups.lock();
         if !groups.contains_key(&id) && groups.len() >= KINDS_MAX {
             let least = groups
                 .iter()
@@ -190,7 +186,7 @@ impl PreparedPool {
             argv,
             interface: None,
         };
-        let mut groups = self.groups();
+        let mut groups = self.groups.lock();
         if groups.len() < KINDS_MAX || groups.contains_key(&id) {
             let new = || PreparedGroup::new(Arc::clone(pack), sdk.memory_mib);
             groups.entry(id).or_insert_with(new).is_always_retained = true;
@@ -213,7 +209,7 @@ impl PreparedPool {
         if excess == 0 {
             return;
         }
-        let mut groups = self.groups();
+        let mut groups = self.groups.lock();
         let kinds = kinds(&groups, now);
         let ended = plan_shrink(&kinds, excess)
             .unwrap_or_else(|| kinds.keys().flat_map(|id| vec![id.clone(); 64]).collect());
@@ -228,7 +224,7 @@ impl PreparedPool {
 
     /// Terminates all prepared sandboxes.
     pub(super) fn clear(&self) {
-        let all = std::mem::take(&mut *self.groups());
+        let all = std::mem::take(&mut *self.groups.lock());
         self.used_mib.store(0, Ordering::Relaxed);
         drop(all);
     }
@@ -436,7 +432,7 @@ impl Engine {
         let packs = self.sources.runtimes.readable();
         let free_mib = self.shared.memory.free_mib();
         let prepared_pool = &self.prepared_pool;
-        let mut groups = prepared_pool.groups();
+        let mut groups = prepared_pool.groups.lock();
         groups.retain(|id, group| packs.contains_key(&id.runtime) && !group.is_interface_gone());
         for (name, pack) in &packs {
             always_keep(&mut groups, name, pack);
@@ -527,7 +523,7 @@ impl Engine {
         };
         let created = making.await;
         let now = MonotonicMs(self.node_env.clock.monotonic_ms());
-        let mut groups = self.prepared_pool.groups();
+        let mut groups = self.prepared_pool.groups.lock();
         let Some(group) = groups.get_mut(&id) else {
             return;
         };

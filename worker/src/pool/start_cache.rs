@@ -15,7 +15,7 @@ use hearth_core::bounded::cache::Cache;
 use hearth_core::function::FunctionVersion;
 use hearth_core::ids::{Digest, MonotonicMs, VersionKey};
 use hearth_core::limits::SANDBOX_PIDS;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha512_256};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -70,13 +70,9 @@ struct BuildQueue {
 }
 
 impl BuildQueue {
-    fn state(&self) -> MutexGuard<'_, QueueState> {
-        self.state.lock()
-    }
-
     /// Waits until a build is urgent. The running one then either is that build, or delays it.
     async fn wait_until_urgent(&self) {
-        while !self.state().is_urgent() {
+        while !self.state.lock().is_urgent() {
             self.wake.notified().await;
         }
     }
@@ -162,7 +158,7 @@ impl Engine {
             &queues.analyses
         };
         let now = MonotonicMs(self.node_env.clock.monotonic_ms());
-        if queue.state().request(digest, key, now) {
+        if queue.state.lock().request(digest, key, now) {
             queue.wake.notify_one();
         }
         None
@@ -212,15 +208,15 @@ impl Engine {
 
     async fn serve_builds(&self, queue: &BuildQueue) {
         loop {
-            let next = queue.state().waiting.pop_front();
+            let next = queue.state.lock().waiting.pop_front();
             let Some((digest, key)) = next else {
                 queue.wake.notified().await;
                 continue;
             };
             let outcome = Box::pin(self.build_start_cache(queue, digest, &key)).await;
             debug!(version = %key, ?outcome, "the build of a start cache is complete");
-            queue.state().requests.remove(&digest);
-            let not_before = &queue.state().not_before;
+            queue.state.lock().requests.remove(&digest);
+            let not_before = &queue.state.lock().not_before;
             match outcome {
                 Ok(BuildOutcome::Empty) => not_before.insert(digest, MonotonicMs(u64::MAX)),
                 Ok(BuildOutcome::Skipped) => {

@@ -103,10 +103,6 @@ impl VersionPool {
         })
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock()
-    }
-
     /// Records that this pool changed, for the next load report. The unused parameter ensures that
     /// the caller still holds the pool's lock.
     fn touch(&self, _inner: &Inner) {
@@ -139,7 +135,7 @@ impl VersionPool {
     }
 
     pub(crate) fn add(&self, sandbox: Arc<Sandbox>) {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         if sandbox.is_taken() {
             inner.warm.on_starting_taken(sandbox.id);
         } else {
@@ -160,14 +156,14 @@ impl VersionPool {
 
     /// Records the duration of a cold start.
     pub(crate) fn on_cold_start(&self, took_us: u64) {
-        self.inner().history.on_cold_start(took_us);
+        self.inner.lock().history.on_cold_start(took_us);
     }
 
     /// Records that the program of a sandbox was started or is about to be. `others` is the number
     /// of other sandboxes that are starting on this worker. If the sandbox is expected to be ready
     /// soon, it is reported as free now, so that the waiting invocation is sent to it.
     pub(super) fn on_program_started(&self, id: SandboxId, others: usize) {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         if !is_soon_idle(inner.history.last_us(), others) {
             return;
         }
@@ -185,7 +181,7 @@ impl VersionPool {
 
     /// Records that a sandbox waits for its next event.
     pub(crate) fn on_idle(&self, id: SandboxId) {
-        self.fall_idle(id, self.inner());
+        self.fall_idle(id, self.inner.lock());
     }
 
     /// Records that a sandbox is idle although its last response did not report it as free. The
@@ -198,7 +194,7 @@ impl VersionPool {
     /// Records that the init phase of a sandbox has completed. If an invocation took the sandbox
     /// before that, it keeps it.
     pub(super) fn on_ready(&self, id: SandboxId) {
-        let inner = self.inner();
+        let inner = self.inner.lock();
         if !inner.warm.is_busy(id) {
             self.fall_idle(id, inner);
         }
@@ -207,7 +203,7 @@ impl VersionPool {
     /// Puts back a sandbox that its invocation does not need. Its init phase may have failed in the
     /// meantime.
     pub(super) fn on_released(&self, id: SandboxId) {
-        let inner = self.inner();
+        let inner = self.inner.lock();
         if inner.warm.is_busy(id) {
             self.fall_idle(id, inner);
         }
@@ -242,13 +238,13 @@ impl VersionPool {
 
     /// Records that there is capacity for another start on this worker.
     pub(crate) fn on_start_slot_free(&self) {
-        self.touch(&self.inner());
+        self.touch(&self.inner.lock());
         self.shared.changes.notify_urgent();
     }
 
     pub(crate) fn on_init_failed(&self, id: SandboxId) {
         let now = self.now();
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         if inner.warm.is_kept(id) {
             // No invocation waits for a provisioned concurrency sandbox, so the failed sandbox is
             // not kept for one. It is removed, and recreated after a backoff.
@@ -272,7 +268,7 @@ impl VersionPool {
 
     pub(crate) fn remove(&self, id: SandboxId) {
         let now = self.now();
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         let starting = inner.warm.kept().starting;
         inner.warm.remove(id);
         if inner.warm.kept().starting < starting {
@@ -290,7 +286,7 @@ impl VersionPool {
     /// provisioned concurrency permit.
     pub(crate) fn take(&self, provisioned: bool) -> AcquiredSandbox {
         let now = self.now();
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         let taken = match inner.warm.take(provisioned) {
             SandboxChoice::Warm(id) => inner.sandboxes.get(&id).cloned().map(AcquiredSandbox::Warm),
             SandboxChoice::InitError(id) => {
@@ -310,12 +306,12 @@ impl VersionPool {
 
     /// Returns the number of free sandboxes, including those kept for their init error.
     pub(crate) fn free_count(&self) -> u32 {
-        free(&self.inner().warm)
+        free(&self.inner.lock().warm)
     }
 
     /// Returns the counts for load reports. `idle` is the value of [`VersionPool::free_count`].
     pub(crate) fn counts(&self) -> PoolCounts {
-        let inner = self.inner();
+        let inner = self.inner.lock();
         PoolCounts {
             idle: free(&inner.warm),
             ..inner.warm.counts()
@@ -324,7 +320,7 @@ impl VersionPool {
 
     /// Returns the number of busy sandboxes, for CloudWatch.
     pub(crate) fn concurrency(&self, has_provisioned: bool) -> ConcurrencySample {
-        let inner = self.inner();
+        let inner = self.inner.lock();
         ConcurrencySample {
             busy: inner.warm.counts().busy,
             provisioned_busy: inner.warm.busy_kept(),
@@ -336,7 +332,7 @@ impl VersionPool {
     /// Measures whether the version's sandboxes mostly wait for the `saturated_cpus`, of which they
     /// must have several each. Called once a second.
     pub(super) fn probe_cpu(&self, saturated_cpus: u32) {
-        let (inner, at_us) = (&mut *self.inner(), self.shared.clock.monotonic_us());
+        let (inner, at_us) = (&mut *self.inner.lock(), self.shared.clock.monotonic_us());
         let last = inner.cpu_probe.take();
         inner.is_cpu_bound = false;
         if saturated_cpus == 0 || inner.warm.counts().busy < 2 * saturated_cpus {
@@ -365,17 +361,20 @@ impl VersionPool {
     }
 
     pub(crate) fn is_cpu_bound(&self) -> bool {
-        self.inner().is_cpu_bound
+        self.inner.lock().is_cpu_bound
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.inner().sandboxes.is_empty()
+        self.inner.lock().sandboxes.is_empty()
     }
 
     /// Whether the last invocation was so long ago that the invocation history is useless. The pool
     /// can then be removed once it has no sandboxes.
     pub(super) fn is_stale(&self) -> bool {
-        self.inner().history.is_stale(self.created_at, self.now())
+        self.inner
+            .lock()
+            .history
+            .is_stale(self.created_at, self.now())
     }
 
     /// Returns the sandboxes that hold memory and have been idle for at least `idle_ms`.
@@ -383,7 +382,7 @@ impl VersionPool {
     pub(crate) fn evictable(&self, idle_ms: u64, is_current: bool) -> Vec<EvictionCandidate> {
         let reserved = self.memory.share().unused_mib() / self.memory.estimate_mib();
         let now = self.now();
-        let inner = self.inner();
+        let inner = self.inner.lock();
         let wanted = inner.history.desired_idle(inner.warm.counts().busy);
         let reuse = inner.history.reuse_per_mille(now);
         let idle = inner.warm.evictable().count();
@@ -421,7 +420,7 @@ impl VersionPool {
         f: impl FnOnce(ProvisionedCounts, &mut ProvisioningState, MonotonicMs) -> T,
     ) -> T {
         let now = self.now();
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         let kept = inner.warm.kept();
         f(kept, &mut inner.keeping, now)
     }
@@ -429,7 +428,7 @@ impl VersionPool {
     /// Reduces the number of provisioned concurrency sandboxes by `count`. Those of them that are
     /// idle are stopped.
     pub(super) fn keep_fewer(&self, count: u32) {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         let ids = inner
             .warm
             .keep_fewer(usize::try_from(count).unwrap_or(usize::MAX));
@@ -454,7 +453,7 @@ impl VersionPool {
     /// Called once a second.
     pub(crate) fn tidy(&self, idle_limit_ms: u64) -> bool {
         let now = self.now();
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         let counts = inner.warm.counts();
         let mut keep = inner.history.keep(counts, idle_limit_ms, now);
         let ledger = &self.shared.memory;
@@ -501,7 +500,7 @@ impl VersionPool {
 
     /// Retires the sandboxes that have another isolation than their version has now.
     pub(super) fn retire_other_isolation(&self, runnable: &crate::catalog::RunnableVersion) {
-        let inner = self.inner();
+        let inner = self.inner.lock();
         for sandbox in inner.sandboxes.values() {
             if sandbox.has_other_isolation(runnable) {
                 sandbox.launched.is_outdated.store(true, Ordering::Relaxed);
@@ -512,7 +511,7 @@ impl VersionPool {
     /// Stops a sandbox, if it is still idle.
     pub(crate) fn evict(&self, id: SandboxId) {
         let sandbox = {
-            let mut inner = self.inner();
+            let mut inner = self.inner.lock();
             let is_idle = inner.warm.evictable().any(|(_, i)| i == id);
             if is_idle {
                 inner.warm.remove(id);
@@ -528,7 +527,7 @@ impl VersionPool {
     }
 
     pub(crate) fn sandboxes(&self) -> Vec<Arc<Sandbox>> {
-        self.inner().sandboxes.values().cloned().collect()
+        self.inner.lock().sandboxes.values().cloned().collect()
     }
 }
 

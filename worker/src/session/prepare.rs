@@ -61,10 +61,6 @@ impl PrepareTasks {
         }
     }
 
-    fn running(&self) -> parking_lot::MutexGuard<'_, HashSet<VersionKey>> {
-        self.running.lock()
-    }
-
     /// Starts a preparation, unless it has already started.
     pub(super) fn begin(&self, request: pb::Prepare) {
         let key = match version_key(
@@ -77,7 +73,7 @@ impl PrepareTasks {
             Err(error) => return warn!(%error, "a preparation was skipped"),
         };
         {
-            let mut running = self.running();
+            let mut running = self.running.lock();
             if running.len() >= WAITING_MAX || !running.insert(key.clone()) {
                 return;
             }
@@ -90,7 +86,7 @@ impl PrepareTasks {
                 .stopping
                 .run_until_cancelled(this.prepare(&key));
             let prepared = prepared.await.flatten();
-            this.running().remove(&key);
+            this.running.lock().remove(&key);
             if let Some(outcome) = prepared {
                 this.respond(request, outcome).await;
             }

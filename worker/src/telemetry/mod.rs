@@ -146,16 +146,12 @@ impl TelemetryHub {
         }
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock()
-    }
-
     fn emit(&self, record: &Record<'_>) {
         self.emit_at(record, self.clock.unix_ms());
     }
 
     fn emit_at(&self, record: &Record<'_>, unix_ms: u64) {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         if inner.backlog.is_some() || !inner.subscribers.is_empty() {
             inner.push(
                 record.audience(),
@@ -197,7 +193,7 @@ impl TelemetryHub {
             status,
             duration_us,
         });
-        self.inner().backlog = None;
+        self.inner.lock().backlog = None;
     }
 
     pub(crate) fn started(&self, request_id: &str, version: &str, trace_id: &str) {
@@ -266,7 +262,7 @@ impl TelemetryHub {
     /// Emits an event for each line of the output.
     pub(crate) fn emit_output(&self, category: EventCategory, bytes: &[u8]) {
         let now = self.clock.unix_ms();
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         if inner.backlog.is_none() && inner.subscribers.is_empty() {
             return;
         }
@@ -301,7 +297,7 @@ impl TelemetryHub {
     /// event of its own, as in the log.
     fn end_line(&self) {
         let now = self.clock.unix_ms();
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         let line = std::mem::take(&mut inner.function);
         inner.push_text(EventCategory::Function, &line, now);
     }
@@ -309,7 +305,7 @@ impl TelemetryHub {
     /// Emits one event for a log record, even if the record has several lines.
     pub(crate) fn emit_record(&self, category: EventCategory, message: &[u8]) {
         let now = self.clock.unix_ms();
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         if inner.backlog.is_some() || !inner.subscribers.is_empty() {
             // A record ends any unfinished printed line that precedes it.
             let before = std::mem::take(&mut inner.function);
@@ -322,7 +318,7 @@ impl TelemetryHub {
     /// subscriber gets all events so far. An identical subscription changes nothing. Returns false
     /// when it is too late to subscribe.
     pub(crate) fn subscribe(&self, name: &str, subscription: Subscription) -> bool {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         let Some(backlog) = &inner.backlog else {
             return false;
         };
@@ -361,7 +357,7 @@ impl TelemetryHub {
     pub(crate) fn deliver_to_new(&self, deliveries: &mut JoinSet<()>, sandbox: &WeakSandbox) {
         // Reap the finished delivery tasks, which belong to replaced subscriptions.
         while deliveries.try_join_next().is_some() {}
-        for subscriber in std::mem::take(&mut self.inner().new) {
+        for subscriber in std::mem::take(&mut self.inner.lock().new) {
             deliveries.spawn(deliver::deliver(subscriber, sandbox.clone()));
         }
     }
@@ -369,7 +365,7 @@ impl TelemetryHub {
     /// Sets whether the sandbox is frozen.
     pub(crate) fn set_frozen(&self, is_frozen: bool) {
         self.is_frozen.store(is_frozen, Ordering::Release);
-        for subscriber in &self.inner().subscribers {
+        for subscriber in &self.inner.lock().subscribers {
             subscriber.wake.notify_one();
         }
     }
@@ -377,7 +373,7 @@ impl TelemetryHub {
     /// Sends all waiting events now, because the sandbox is shutting down. Later events are sent
     /// immediately.
     pub(crate) fn flush(&self) {
-        for subscriber in &self.inner().subscribers {
+        for subscriber in &self.inner.lock().subscribers {
             subscriber.batcher().flush();
             subscriber.wake.notify_one();
         }
@@ -406,7 +402,7 @@ pub(crate) mod tests {
 
     pub(crate) fn taken(hub: &TelemetryHub) -> Vec<serde_json::Value> {
         hub.flush();
-        let subscriber = Arc::clone(hub.inner().subscribers.first().unwrap());
+        let subscriber = Arc::clone(hub.inner.lock().subscribers.first().unwrap());
         let batch = subscriber.batcher().take(0).unwrap_or_default();
         batch
             .iter()
@@ -555,6 +551,9 @@ pub(crate) mod tests {
         let ended = tokio::time::timeout(Duration::from_secs(20), deliveries.join_next());
         assert!(ended.await.expect("the replaced one ends").is_some());
         hub.deliver_to_new(&mut deliveries, &WeakSandbox::new());
-        assert_eq!((deliveries.len(), hub.inner().subscribers.len()), (1, 1));
+        assert_eq!(
+            (deliveries.len(), hub.inner.lock().subscribers.len()),
+            (1, 1)
+        );
     }
 }

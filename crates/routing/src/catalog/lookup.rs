@@ -19,7 +19,7 @@ use hearth_core::error::{Error, ErrorCode};
 use hearth_core::ids::MonotonicMs;
 use hearth_core::name::FunctionRef;
 use hearth_node::clock::SharedClock;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::{Catalog, FunctionKey, FunctionRecord, not_found};
 use crate::controllers::ControllerClient;
@@ -74,10 +74,6 @@ impl FunctionLookup {
             clock: Arc::clone(clock),
             slots: Mutex::default(),
         }
-    }
-
-    fn slots(&self) -> MutexGuard<'_, HashMap<FunctionKey, LookupState>> {
-        self.slots.lock()
     }
 
     /// Returns the function from the catalog, or else from a controller. The controller may know a
@@ -153,7 +149,7 @@ impl FunctionLookup {
         now: MonotonicMs,
         is_known: bool,
     ) -> Option<SharedLookup> {
-        let mut slots = self.slots();
+        let mut slots = self.slots.lock();
         let pause_ms = match slots.get(key) {
             Some(LookupState::InFlight(pending_query)) => return Some(pending_query.clone()),
             Some(LookupState::Missing { until }) if now < *until && !is_known => return None,
@@ -202,7 +198,7 @@ impl FunctionLookup {
 
     /// Records that a function created through this gateway is no longer missing.
     pub fn mark_created(&self, key: &FunctionKey) {
-        self.slots().remove(key);
+        self.slots.lock().remove(key);
     }
 
     fn query_after(&self, pause_ms: u64, key: &FunctionKey) -> SharedLookup {
@@ -262,7 +258,7 @@ struct LookupWaiter<'a> {
 impl LookupWaiter<'_> {
     fn on_response(&self, found: &Result<Arc<FunctionRecord>, Error>) {
         let now = MonotonicMs(self.lookups.clock.monotonic_ms());
-        let mut slots = self.lookups.slots();
+        let mut slots = self.lookups.slots.lock();
         let is_current = match (slots.get(self.key), &self.pending_query) {
             (Some(LookupState::InFlight(current)), Some(pending_query)) => {
                 current.ptr_eq(pending_query)
@@ -290,7 +286,7 @@ impl LookupWaiter<'_> {
 
 impl Drop for LookupWaiter<'_> {
     fn drop(&mut self) {
-        let mut slots = self.lookups.slots();
+        let mut slots = self.lookups.slots.lock();
         // Release this reference while holding the lock, so that exactly one of two waiters that
         // leave at the same time sees that it is the last.
         self.pending_query = None;
@@ -358,9 +354,9 @@ mod tests {
             Err(Error::new(ErrorCode::NotFound, "no such function"))
         };
         let pending_query = LookupState::InFlight(slow.boxed().shared());
-        lookups.slots().insert(key.clone(), pending_query);
+        lookups.slots.lock().insert(key.clone(), pending_query);
         assert!(lookups.find(&function, MonotonicMs(0)).await.is_err());
-        let slots = lookups.slots();
+        let slots = lookups.slots.lock();
         assert!(
             matches!(slots[&key], LookupState::Missing { until } if until > MonotonicMs(1_000))
         );
@@ -379,12 +375,12 @@ mod tests {
         let missing = LookupState::Missing {
             until: MonotonicMs(1_000),
         };
-        lookups.slots().insert(key.clone(), missing);
+        lookups.slots.lock().insert(key.clone(), missing);
         let found = lookups.find(&function, MonotonicMs(0)).now_or_never();
         assert!(found.is_none(), "a controller is asked");
         let away = async { Err(Error::new(ErrorCode::Unavailable, "no leader")) };
         let pending_query = LookupState::InFlight(away.boxed().shared());
-        lookups.slots().insert(key, pending_query);
+        lookups.slots.lock().insert(key, pending_query);
         let found = lookups.find(&function, MonotonicMs(0)).await.unwrap();
         assert!(found.is_pending(None));
     }
@@ -394,7 +390,10 @@ mod tests {
         let lookups = lookups(&NodeEnv::system().clock);
         let (function, until) = (function(), MonotonicMs(1_000));
         let key = FunctionKey::new(&function.account, &function.name);
-        lookups.slots().insert(key, LookupState::Missing { until });
+        lookups
+            .slots
+            .lock()
+            .insert(key, LookupState::Missing { until });
         let remembered = lookups.find(&function, MonotonicMs(0)).now_or_never();
         assert!(remembered.is_some_and(|found| found.is_err()));
         let request = lookups.find_for_event(&function).now_or_never();
@@ -411,8 +410,8 @@ mod tests {
         assert!(first.as_mut().now_or_never().is_none());
         assert!(second.as_mut().now_or_never().is_none());
         drop(first);
-        assert_eq!(lookups.slots().len(), 1, "the second waits");
+        assert_eq!(lookups.slots.lock().len(), 1, "the second waits");
         drop(second);
-        assert_eq!(lookups.slots().len(), 0);
+        assert_eq!(lookups.slots.lock().len(), 0);
     }
 }

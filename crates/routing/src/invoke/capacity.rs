@@ -12,7 +12,7 @@ use hearth_core::ids::{MonotonicMs, NodeId, PoolKey, VersionKey};
 use hearth_node::clock::SharedClock;
 use hearth_node::telemetry::admit_log_line;
 use hearth_proto::internal::v1 as pb;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use pb::need_capacity_reply::Outcome as Said;
 use tracing::info;
 
@@ -131,10 +131,6 @@ impl CapacityClient {
         }
     }
 
-    fn queries(&self) -> MutexGuard<'_, CapacityQueries> {
-        self.queries.lock()
-    }
-
     fn now(&self) -> MonotonicMs {
         MonotonicMs(self.clock.monotonic_ms())
     }
@@ -156,7 +152,8 @@ impl CapacityClient {
         };
         let now = self.now();
         let joined = self
-            .queries()
+            .queries
+            .lock()
             .join(&question, now, || self.begin(gateway, version, need));
         let requesting = match joined {
             Ok(requesting) => requesting,
@@ -166,7 +163,8 @@ impl CapacityClient {
         // Start the cache time at the response, not at the query, so that a slow leader's response
         // is cached as long as a fast one's.
         let now = self.now();
-        self.queries()
+        self.queries
+            .lock()
             .on_response(question, &requesting, &outcome, now);
         outcome
     }
@@ -315,7 +313,8 @@ mod tests {
         let first = question("f", 128);
         let requesting = slow.boxed().shared();
         capacity
-            .queries()
+            .queries
+            .lock()
             .questions
             .insert(first.clone(), requesting);
         // There is no controller, so a further query to the leader would fail.

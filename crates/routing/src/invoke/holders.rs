@@ -8,7 +8,7 @@ use std::sync::Arc;
 use hearth_core::ids::{NodeId, PoolKey};
 use hearth_core::rendezvous::WorkerRanking;
 use hearth_core::versions::Pools;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::VersionSettings;
 use super::worker::Worker;
@@ -40,20 +40,16 @@ pub(crate) struct PermitHolders {
 }
 
 impl PermitHolders {
-    fn pools(&self) -> MutexGuard<'_, HashMap<PoolKey, ById>> {
-        self.pools.lock()
-    }
-
     /// Records that a worker now holds permits of a pool.
     pub(crate) fn on_gained(&self, pool: &PoolKey, worker: &Arc<Worker>) {
-        let mut pools = self.pools();
+        let mut pools = self.pools.lock();
         let holders = pools.entry(pool.clone()).or_default();
         holders.insert(worker.id, Arc::clone(worker));
     }
 
     /// Records that a worker no longer holds permits of these pools.
     pub(crate) fn on_lost(&self, lost: impl IntoIterator<Item = PoolKey>, worker: &Worker) {
-        let mut pools = self.pools();
+        let mut pools = self.pools.lock();
         for pool in lost {
             let Some(holders) = pools.get_mut(&pool) else {
                 continue;
@@ -74,7 +70,7 @@ impl PermitHolders {
 
     /// Returns all workers that hold permits of these pools.
     pub(crate) fn for_pools(&self, pools: &Pools) -> Vec<Arc<Worker>> {
-        let known = self.pools();
+        let known = self.pools.lock();
         let holders = pools.iter().filter_map(|pool| known.get(pool));
         let all: ById = holders
             .flatten()
@@ -106,7 +102,7 @@ impl PermitHolders {
                 nearby.extend(ranking.first(count, all(), fits));
             }
         }
-        let known = self.pools();
+        let known = self.pools.lock();
         for holders in settings.pools.iter().filter_map(|pool| known.get(pool)) {
             let holders = holders.iter().map(|(id, worker)| (*id, worker));
             nearby.extend(ranking.first(count, holders, |w| {

@@ -12,7 +12,7 @@ use futures::task::AtomicWaker;
 use hearth_core::limits::FRAME_BYTES;
 use hearth_proto::internal::v1::gateway_frame::Frame;
 use hearth_proto::internal::v1::{Cancel, Chunk, GatewayFrame, Invoke};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// The maximum number of items in one worker's outbox. Each invocation has at most one item, so
 /// this limits the unsent data when a worker does not read. Further invocations go to other
@@ -76,13 +76,9 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Starts a new stream with `first` as its first frame.
     pub(crate) fn open(self: &Arc<Self>, first: Frame) -> OutboxStream {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.generation += 1;
         state.open = true;
         state.items.clear();
@@ -96,7 +92,7 @@ impl Outbox {
     /// Ends the current stream. Returns the invocations that were not sent completely: no function
     /// has received their events.
     pub(crate) fn close(&self) -> Vec<u64> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.open = false;
         state.generation += 1;
         let unsent = state
@@ -112,7 +108,7 @@ impl Outbox {
 
     /// Queues a frame.
     pub(crate) fn push(&self, frame: Frame) -> Result<(), OutboxUnavailable> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.open || state.items.len() >= ITEMS_MAX {
             return Err(OutboxUnavailable);
         }
@@ -125,7 +121,7 @@ impl Outbox {
     /// Withdraws the unsent part of an invocation.
     pub(crate) fn withdraw(&self, id: u64) -> UnsentPortion {
         let mut withdrawn = UnsentPortion::Nothing;
-        self.state().items.retain(|item| match item {
+        self.state.lock().items.retain(|item| match item {
             OutboxItem::Frame(Frame::Invoke(invoke)) if invoke.id == id => {
                 withdrawn = UnsentPortion::Whole;
                 false
@@ -148,7 +144,7 @@ impl Outbox {
     /// Returns the next frame, `Pending` when there is none now, or `None` when this stream has
     /// ended.
     fn next(&self, generation: u64) -> Poll<Option<GatewayFrame>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.generation != generation {
             return Poll::Ready(None);
         }

@@ -11,7 +11,7 @@ use futures::task::AtomicWaker;
 use hearth_core::limits::FRAME_BYTES;
 use hearth_proto::internal::v1::gateway_frame::Frame;
 use hearth_proto::internal::v1::{self as pb, Credit};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::outbox::Outbox;
 
@@ -63,12 +63,6 @@ struct PartChannel {
     waker: AtomicWaker,
 }
 
-impl PartChannel {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-}
-
 /// The sending side of the channel for one response's parts.
 #[derive(Clone, Debug)]
 pub struct PartSender(Arc<PartChannel>);
@@ -97,7 +91,7 @@ impl PartSender {
             payload,
             content_type,
         } = part;
-        let mut state = self.0.state();
+        let mut state = self.0.state.lock();
         if !content_type.is_empty() {
             state.content_type = content_type;
         }
@@ -127,7 +121,7 @@ impl PartReceiver {
     /// `Pending`.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Bytes> {
         self.shared.waker.register(cx.waker());
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         let Some(part) = state.parts.pop_front() else {
             return Poll::Pending;
         };
@@ -140,7 +134,7 @@ impl PartReceiver {
 
     /// Returns the content type that the worker reported. It is empty before the first part.
     pub fn content_type(&self) -> String {
-        self.shared.state().content_type.clone()
+        self.shared.state.lock().content_type.clone()
     }
 
     fn passed_on(&mut self, part: &ResponsePart, bytes: usize) {
@@ -218,10 +212,10 @@ mod tests {
         }
         let sent: Vec<u8> = (0..FRAME_BYTES + 9).map(|n| n.to_le_bytes()[0]).collect();
         sent.iter().for_each(|byte| push(*byte));
-        assert_eq!(sink.0.state().parts.len(), 2);
+        assert_eq!(sink.0.state.lock().parts.len(), 2);
         let (first, rest) = sent.split_at(FRAME_BYTES);
         assert_eq!(next(), Poll::Ready(Bytes::copy_from_slice(first)));
         assert_eq!(next(), Poll::Ready(Bytes::copy_from_slice(rest)));
-        assert_eq!((next(), sink.0.state().held), (Poll::Pending, 0));
+        assert_eq!((next(), sink.0.state.lock().held), (Poll::Pending, 0));
     }
 }

@@ -157,10 +157,6 @@ impl Worker {
         self.response_stats.lock()
     }
 
-    fn in_flight(&self) -> MutexGuard<'_, HashMap<u64, PendingInvocation>> {
-        self.in_flight.lock()
-    }
-
     /// Assigns `invoke.id` and sends the invocation. Returns a handle that yields the reply.
     /// Dropping the handle before the reply cancels the invocation.
     pub(super) fn send(
@@ -189,7 +185,7 @@ impl Worker {
             is_small: invoke.payload.len() <= FRAME_BYTES,
             taken: false,
         };
-        self.in_flight().insert(id, pending);
+        self.in_flight.lock().insert(id, pending);
         if let Err(not_taken) = self.outbox.push(Frame::Invoke(invoke)) {
             if let Some(pool) = self.take(id).and_then(|pending| pending.pool) {
                 pool.on_not_admitted();
@@ -213,7 +209,7 @@ impl Worker {
     /// Removes an invocation from the in-flight map, and decrements the in-flight counts of the
     /// worker and its pool.
     fn take(&self, id: u64) -> Option<PendingInvocation> {
-        let pending = self.in_flight().remove(&id)?;
+        let pending = self.in_flight.lock().remove(&id)?;
         self.tables.on_completed();
         if let Some(pool) = &pending.pool {
             pool.on_completed();
@@ -258,7 +254,7 @@ impl Worker {
             pending.respond(Ok(reply(response, payload)));
             return;
         }
-        if let Some(pending) = self.in_flight().get_mut(&id) {
+        if let Some(pending) = self.in_flight.lock().get_mut(&id) {
             let whole = response.payload.len() + response.rest_bytes as usize;
             pending.body.reserve(whole.min(RESPONSE_MAX_BYTES));
             pending.body.extend_from_slice(&response.payload);
@@ -270,7 +266,7 @@ impl Worker {
     /// Handles a further chunk of a response.
     pub(super) fn on_chunk(self: &Arc<Self>, chunk: &pb::Chunk, now: MonotonicMs) {
         {
-            let mut in_flight = self.in_flight();
+            let mut in_flight = self.in_flight.lock();
             let Some(pending) = in_flight.get_mut(&chunk.id) else {
                 return;
             };
@@ -305,7 +301,7 @@ impl Worker {
     /// Handles a part of a streamed response.
     pub(super) fn on_part(&self, part: pb::Part) {
         let id = part.id;
-        let keeps_to_protocol = match self.in_flight().get(&id) {
+        let keeps_to_protocol = match self.in_flight.lock().get(&id) {
             None => true,
             Some(pending) => pending
                 .parts
@@ -321,7 +317,7 @@ impl Worker {
     /// Records that the worker has started these invocations.
     pub(super) fn on_taken(&self, ids: &[u64], now: MonotonicMs) {
         let mut longest = None;
-        let mut in_flight = self.in_flight();
+        let mut in_flight = self.in_flight.lock();
         for id in ids {
             if let Some(pending) = in_flight.get_mut(id) {
                 pending.taken = true;
@@ -339,7 +335,8 @@ impl Worker {
     /// Returns by how many milliseconds the worker is slower than expected.
     pub(super) fn lag_ms(&self, now: MonotonicMs) -> u64 {
         let oldest = self
-            .in_flight()
+            .in_flight
+            .lock()
             .values()
             .filter(|pending| !pending.taken && pending.is_small)
             .map(|pending| now.since(pending.sent_at))
@@ -381,7 +378,7 @@ impl Worker {
     }
 
     fn untaken(&self) -> Vec<u64> {
-        let in_flight = self.in_flight();
+        let in_flight = self.in_flight.lock();
         let untaken = in_flight.iter().filter(|(_, pending)| !pending.taken);
         untaken.map(|(id, _)| *id).collect()
     }
@@ -408,7 +405,7 @@ impl Worker {
         } else {
             HashSet::new()
         };
-        let lost: Vec<u64> = self.in_flight().keys().copied().collect();
+        let lost: Vec<u64> = self.in_flight.lock().keys().copied().collect();
         for id in lost {
             let failure = if unsent.contains(&id) || not_started.contains(&id) {
                 AttemptFailure::LostBeforeTaken
@@ -479,7 +476,7 @@ impl Drop for InvocationHandle {
     fn drop(&mut self) {
         let (worker, id) = (&self.worker, self.id);
         // Fast path: most invocations already have their response, so there is nothing to cancel.
-        if !worker.in_flight().contains_key(&id) {
+        if !worker.in_flight.lock().contains_key(&id) {
             return;
         }
         if worker.withdraw(id).is_none() && worker.take(id).is_some() {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use hearth_core::events::FunctionKey;
 use hearth_core::ids::AccountId;
 use hearth_routing::{AccountShares, Budget, BudgetShare};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// The maximum number of functions that are remembered as blocked. Events of further functions are
 /// leased and returned.
@@ -51,10 +51,6 @@ impl EventShares {
         }
     }
 
-    fn blocked(&self) -> MutexGuard<'_, BTreeMap<FunctionKey, usize>> {
-        self.blocked.lock()
-    }
-
     fn reserve(&self, account: &AccountId, kib: usize) -> Option<[BudgetShare; 2]> {
         Some([
             self.slots.take(account, 1)?,
@@ -65,7 +61,7 @@ impl EventShares {
     /// Counts an event for its account. `None`: it exceeds the share, and must return to the log.
     pub(super) fn take(&self, function: &FunctionKey, kib: usize) -> Option<[BudgetShare; 2]> {
         let share = self.reserve(&function.account, kib);
-        let mut blocked = self.blocked();
+        let mut blocked = self.blocked.lock();
         if share.is_none() && blocked.len() < BLOCKED_MAX {
             blocked.insert(function.clone(), kib);
         }
@@ -75,7 +71,7 @@ impl EventShares {
     /// Returns the functions whose events must not be leased, because their accounts still have no
     /// room.
     pub(super) fn blocked_functions(&self) -> Vec<FunctionKey> {
-        let mut blocked = self.blocked();
+        let mut blocked = self.blocked.lock();
         blocked.retain(|function, kib| self.reserve(&function.account, *kib).is_none());
         blocked.keys().cloned().collect()
     }

@@ -14,7 +14,7 @@ use futures::StreamExt as _;
 use futures::stream::Fuse;
 use hearth_node::blocking;
 use hearth_node::random::SharedRandom;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use s3s::checksum::ChecksumHasher;
 use s3s::dto::{Checksum, ChecksumType, StreamingBlob};
 use s3s::stream::ByteStream as _;
@@ -54,7 +54,7 @@ pub(crate) struct DeferredDeletions(FileStore);
 
 impl Drop for DeferredDeletions {
     fn drop(&mut self) {
-        let names = self.0.deferred().take();
+        let names = self.0.deferred.lock().take();
         for name in names.into_iter().flatten() {
             remove(&self.0.dir.join(name));
         }
@@ -212,18 +212,14 @@ impl FileStore {
 
     /// Deletes a file that the index no longer references.
     pub(super) fn remove(&self, name: &str) {
-        if let Some(names) = &mut *self.deferred() {
+        if let Some(names) = &mut *self.deferred.lock() {
             return names.push(name.to_owned());
         }
         remove(&self.dir.join(name));
     }
 
-    fn deferred(&self) -> MutexGuard<'_, Option<Vec<String>>> {
-        self.deferred.lock()
-    }
-
     pub(super) fn defer_deletions(&self) -> Option<DeferredDeletions> {
-        let mut deferred = self.deferred();
+        let mut deferred = self.deferred.lock();
         deferred.is_none().then(|| {
             *deferred = Some(Vec::new());
             DeferredDeletions(self.clone())

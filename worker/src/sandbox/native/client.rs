@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::socket::{AddressFamily, Shutdown, SockFlag, SockType, shutdown, socketpair};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{oneshot, watch};
@@ -121,10 +121,6 @@ impl SpawnerClient {
         Ok(client)
     }
 
-    fn table(&self) -> MutexGuard<'_, SandboxTable> {
-        self.table.lock()
-    }
-
     pub(super) fn has_exited(&self) -> bool {
         *self.ended.borrow()
     }
@@ -139,7 +135,7 @@ impl SpawnerClient {
     ) -> Result<LinuxControl, DriverError> {
         let (starting, started) = oneshot::channel();
         let unsent = {
-            let mut table = self.table();
+            let mut table = self.table.lock();
             if table.closed {
                 return Err(DriverError::Closed);
             }
@@ -199,7 +195,7 @@ impl SpawnerClient {
 
     /// Makes the spawner exit, and its sandboxes with it.
     pub(super) fn hang_up(&self) {
-        self.table().closed = true;
+        self.table.lock().closed = true;
         // Harmless: The socket is already disconnected when the spawner has exited.
         let _ = shutdown(self.socket.get_ref().as_raw_fd(), Shutdown::Write);
     }
@@ -239,7 +235,7 @@ impl SpawnerClient {
             }
         }
         let entries = {
-            let mut table = self.table();
+            let mut table = self.table.lock();
             if !table.closed {
                 tracing::error!(
                     sandboxes = table.entries.len(),
@@ -269,7 +265,7 @@ impl SpawnerClient {
                 let Some(pidfd) = descriptors.into_iter().next() else {
                     return;
                 };
-                let mut table = self.table();
+                let mut table = self.table.lock();
                 let Some(entry) = table.entries.get_mut(&key) else {
                     return;
                 };
@@ -284,7 +280,7 @@ impl SpawnerClient {
                 drop(unwanted);
             }
             Reply::Failed { key, failure } => {
-                let entry = self.table().entries.remove(&key);
+                let entry = self.table.lock().entries.remove(&key);
                 let Some(mut entry) = entry else { return };
                 drop(entry.sandbox.on_exit(None));
                 if let Some(starting) = entry.starting.take() {
@@ -293,7 +289,7 @@ impl SpawnerClient {
                 }
             }
             Reply::Exited { key, end } => {
-                let entry = self.table().entries.remove(&key);
+                let entry = self.table.lock().entries.remove(&key);
                 if let Some(entry) = entry {
                     drop(entry.sandbox.on_exit(end));
                 }
@@ -320,7 +316,7 @@ impl UnsentGuard<'_> {
 
 impl Drop for UnsentGuard<'_> {
     fn drop(&mut self) {
-        let entry = self.client.table().entries.remove(&self.key);
+        let entry = self.client.table.lock().entries.remove(&self.key);
         drop(entry);
     }
 }
