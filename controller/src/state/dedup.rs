@@ -126,7 +126,6 @@ impl DedupCache {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
     use crate::state::command::{Command, SettleOutcome};
     use crate::state::tests::versions::{change, published};

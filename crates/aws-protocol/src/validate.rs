@@ -445,9 +445,15 @@ fn joined<T>(
 
 /// Converts a name as AWS writes member paths: `FunctionName` -> `functionName`, `KMSKeyArn` ->
 /// `kMSKeyArn`.
-pub(crate) fn lower_camel(name: &str) -> String {
-    let mut chars = name.chars();
-    chars.next().map_or_else(String::new, |first| {
-        format!("{}{}", first.to_ascii_lowercase(), chars.as_str())
-    })
+pub fn lower_camel(name: &str) -> String {
+    let mut letters = name.chars();
+    let first = letters.next().map(|first| first.to_ascii_lowercase());
+    first.into_iter().chain(letters).collect()
+}
+
+/// Returns the name with a capital first letter.
+pub fn upper_camel(name: &str) -> String {
+    let mut letters = name.chars();
+    let first = letters.next().map(|first| first.to_ascii_uppercase());
+    first.into_iter().chain(letters).collect()
 }

@@ -14,6 +14,26 @@ use time::macros::format_description;
 use crate::name::FunctionName;
 use crate::tenant::TenantId;
 
+/// Implements the conversions from and to `String` that serde's `try_from` and `into` need, for a
+/// type with `FromStr` and `Display`.
+macro_rules! string_conversions {
+    ($name:ty) => {
+        impl TryFrom<String> for $name {
+            type Error = <Self as std::str::FromStr>::Err;
+            fn try_from(text: String) -> std::result::Result<Self, Self::Error> {
+                text.parse()
+            }
+        }
+
+        impl From<$name> for String {
+            fn from(value: $name) -> Self {
+                value.to_string()
+            }
+        }
+    };
+}
+pub(crate) use string_conversions;
+
 /// The error for a malformed identifier.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what} must be {rule}, not {value:?}")]
@@ -130,13 +150,6 @@ impl From<AccountId> for String {
 #[debug("{}", self)]
 pub struct Digest(pub [u8; 32]);
 
-impl TryFrom<String> for Digest {
-    type Error = IdError;
-    fn try_from(value: String) -> Result<Self, IdError> {
-        value.parse()
-    }
-}
-
 impl FromStr for Digest {
     type Err = IdError;
     fn from_str(s: &str) -> Result<Self, IdError> {
@@ -162,11 +175,7 @@ impl FromStr for Digest {
     }
 }
 
-impl From<Digest> for String {
-    fn from(digest: Digest) -> Self {
-        digest.to_string()
-    }
-}
+string_conversions!(Digest);
 
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -12,7 +12,7 @@ use crate::Arn;
 use crate::account::ORGANIZATION_ID;
 use crate::error::{Error, ErrorCode, Result};
 use crate::function::CodeRef;
-use crate::ids::{AccountId, IdError, UnixMs};
+use crate::ids::{AccountId, IdError, UnixMs, string_conversions};
 use crate::limits::UNZIPPED_MAX_BYTES;
 use crate::store::{Blob, DocumentType};
 
@@ -50,18 +50,7 @@ impl FromStr for LayerName {
     }
 }
 
-impl TryFrom<String> for LayerName {
-    type Error = IdError;
-    fn try_from(value: String) -> std::result::Result<Self, IdError> {
-        value.parse()
-    }
-}
-
-impl From<LayerName> for String {
-    fn from(name: LayerName) -> Self {
-        name.0
-    }
-}
+string_conversions!(LayerName);
 
 /// The ARN of a layer, or of one version of a layer.
 #[derive(Clone, Debug, PartialEq, Eq)]

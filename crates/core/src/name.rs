@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, ErrorCode};
-use crate::ids::{AccountId, IdError, Version};
+use crate::ids::{AccountId, IdError, Version, string_conversions};
 
 /// Name of a function: 1 to 64 letters, digits, `-` and `_`, unique in its account.
 #[derive(
@@ -40,13 +40,6 @@ fn is_name(text: &str) -> bool {
             .all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_')
 }
 
-impl TryFrom<String> for FunctionName {
-    type Error = IdError;
-    fn try_from(value: String) -> Result<Self, IdError> {
-        value.parse()
-    }
-}
-
 impl FromStr for FunctionName {
     type Err = IdError;
     fn from_str(s: &str) -> Result<Self, IdError> {
@@ -58,11 +51,7 @@ impl FromStr for FunctionName {
     }
 }
 
-impl From<FunctionName> for String {
-    fn from(name: FunctionName) -> Self {
-        name.0.as_ref().to_owned()
-    }
-}
+string_conversions!(FunctionName);
 
 /// The version or alias in a function's name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -91,18 +80,7 @@ impl FromStr for Qualifier {
     }
 }
 
-impl TryFrom<String> for Qualifier {
-    type Error = IdError;
-    fn try_from(value: String) -> Result<Self, IdError> {
-        value.parse()
-    }
-}
-
-impl From<Qualifier> for String {
-    fn from(qualifier: Qualifier) -> Self {
-        qualifier.to_string()
-    }
-}
+string_conversions!(Qualifier);
 
 impl fmt::Display for Qualifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

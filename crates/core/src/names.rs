@@ -10,6 +10,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::hosts::Host;
+use crate::ids::string_conversions;
 
 /// The DNS suffixes of AWS's endpoints.
 pub const AWS_DOMAINS: [&str; 4] = ["amazonaws.com", "amazoncognito.com", "api.aws", "on.aws"];
@@ -168,19 +169,7 @@ impl FromStr for ClusterUrl {
     }
 }
 
-impl TryFrom<String> for ClusterUrl {
-    type Error = ClusterUrlError;
-
-    fn try_from(text: String) -> Result<Self, ClusterUrlError> {
-        text.parse()
-    }
-}
-
-impl From<ClusterUrl> for String {
-    fn from(url: ClusterUrl) -> Self {
-        url.to_string()
-    }
-}
+string_conversions!(ClusterUrl);
 
 impl fmt::Display for ClusterUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::function::FunctionConfig;
-use crate::ids::IdError;
+use crate::ids::{IdError, string_conversions};
 
 /// The name of the function configuration field that enables tenant isolation. Its only mode is
 /// `PER_TENANT`, so it is enough to test whether the field is present.
@@ -57,18 +57,7 @@ impl FromStr for TenantId {
     }
 }
 
-impl TryFrom<String> for TenantId {
-    type Error = IdError;
-    fn try_from(text: String) -> Result<Self, IdError> {
-        text.parse()
-    }
-}
-
-impl From<TenantId> for String {
-    fn from(id: TenantId) -> Self {
-        id.as_str().to_owned()
-    }
-}
+string_conversions!(TenantId);
 
 impl FunctionConfig {
     /// Whether each tenant of the function has its own sandboxes.

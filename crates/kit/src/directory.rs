@@ -80,13 +80,7 @@ impl WatchedDocument for AccountRecord {
     }
 }
 
-impl WatchedDocument for ManagementRootKey {
-    type View = Self;
-
-    fn view(found: StoredDocument<Self>) -> Self {
-        found.value
-    }
-}
+crate::watched_as_is!(ManagementRootKey);
 
 impl Mirror {
     /// Returns the record of a member account.

@@ -31,6 +31,20 @@ pub trait WatchedDocument: DocumentType {
     }
 }
 
+/// Implements [`WatchedDocument`] for a type whose view is the document itself.
+#[macro_export]
+macro_rules! watched_as_is {
+    ($name:ty) => {
+        impl $crate::WatchedDocument for $name {
+            type View = Self;
+
+            fn view(found: $crate::StoredDocument<Self>) -> Self {
+                found.value
+            }
+        }
+    };
+}
+
 /// A type-erased view.
 type AnyView = Arc<dyn Any + Send + Sync>;
 

@@ -18,7 +18,7 @@ use super::audit::AuditRecord;
 use super::body::{self, BodyLimits};
 use super::handler::{Client, HandledResponse, ResponseBody, full};
 use super::url::without_forbidden_body;
-use super::{failures, hosts, invoke, origin, sockets, url};
+use super::{failures, hosts, services, sockets, url};
 use crate::app::App;
 use crate::platform;
 
@@ -136,12 +136,7 @@ pub(super) async fn handle(
     if hosts::is_query_call(app, &parts, &sent) || !app.services.mirror.is_account_active(&owner) {
         return reject(StatusCode::FORBIDDEN, "Forbidden", false);
     }
-    let request_info = RequestInfo {
-        id: request_id.to_owned(),
-        origin: origin::request_origin(&parts),
-        on_behalf_of: None,
-        trace_id: invoke::trace(&parts.headers).id.to_owned(),
-    };
+    let request_info = services::request_info(request_id, &parts);
     let mut owner = Caller::anonymous(owner);
     owner.source = Some(client.source);
     let cx = platform::context(app, &owner, request_info);

@@ -25,12 +25,11 @@ use hyper::body::{Body as _, Frame, Incoming};
 
 use super::audit::AuditRecord;
 use super::handler::{Client, HandledResponse, full};
-use super::invoke::trace;
 use super::public::form::{self, FormRequest};
 use super::public::{self, AnonymousClient, website};
 use super::signed::Signer;
 use super::signed::{self, SignedRequestRejection};
-use super::{body, hosts, origin};
+use super::{body, hosts, origin, services};
 use crate::app::App;
 use crate::buckets::{self, AuthorizedS3Target};
 use crate::proxy::website::PageRequest;
@@ -233,12 +232,7 @@ async fn forward_s3_request(
     let is_preflight = parts.method == Method::OPTIONS
         && parts.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
         && body.is_end_stream();
-    let request_info = RequestInfo {
-        id: request_id.to_owned(),
-        origin: origin::request_origin(&parts),
-        on_behalf_of: None,
-        trace_id: trace(&parts.headers).id.to_owned(),
-    };
+    let request_info = services::request_info(request_id, &parts);
     if let Some(mut response) = Box::pin(browser_request(
         app,
         client,

@@ -147,7 +147,7 @@ fn service_of_form<'a>(
     }
 }
 
-fn request_info(request_id: &str, parts: &Parts) -> RequestInfo {
+pub(super) fn request_info(request_id: &str, parts: &Parts) -> RequestInfo {
     RequestInfo {
         id: request_id.to_owned(),
         origin: origin::request_origin(parts),

@@ -11,6 +11,7 @@ use quick_cache::sync::Cache;
 use serde_json::{Map, Value, json};
 
 use crate::authorization::InvokeRequest;
+use crate::mapping::scalar;
 
 /// The expected number of results in a cache, and their maximum size. The limits are Hearth's own.
 const CACHE_RESULTS: usize = 10_000;
@@ -80,7 +81,7 @@ impl AuthorizerResult {
                 parse_policy(&response["policyDocument"])?
             }
         };
-        let principal = scalar_text(&response["principalId"]);
+        let principal = scalar(&response["principalId"]);
         let mut context = match &response["context"] {
             Value::Null => Map::new(),
             other => other.as_object()?.clone(),
@@ -89,11 +90,11 @@ impl AuthorizerResult {
             // "You cannot set a JSON object or array as a valid value of any key in the context map."
             context.retain(|_, value| !value.is_null());
             for value in context.values_mut() {
-                *value = scalar_text(value)?.into();
+                *value = scalar(value)?.into();
             }
             context.insert("principalId".to_owned(), principal.clone()?.into());
         }
-        let usage_identifier_key = scalar_text(&response["usageIdentifierKey"]);
+        let usage_identifier_key = scalar(&response["usageIdentifierKey"]);
         Some(Self {
             decision,
             principal,
@@ -128,14 +129,6 @@ fn parse_policy(document: &Value) -> Option<Decision> {
     Policy::parse_identity(&document.to_string())
         .ok()
         .map(Decision::Policy)
-}
-
-fn scalar_text(value: &Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
-        Value::Null | Value::Array(_) | Value::Object(_) => None,
-    }
 }
 
 /// The request for an authorizer's result.

@@ -198,7 +198,7 @@ impl ValueSource {
 }
 
 /// Returns the text of a value that is neither null nor a collection.
-fn scalar(value: &Value) -> Option<String> {
+pub(crate) fn scalar(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Number(_) | Value::Bool(_) => Some(value.to_string()),

@@ -8,9 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use hearth_core::ids::AccountId;
-use hearth_kit::{
-    Context, DocumentType, Error, NewDocument, StoredDocument, WatchedDocument, transact,
-};
+use hearth_kit::{Context, DocumentType, Error, NewDocument, transact};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -49,13 +47,7 @@ impl DocumentType for KeyUsage {
     const KIND: &'static str = "apigateway/usage";
 }
 
-impl WatchedDocument for KeyUsage {
-    type View = Self;
-
-    fn view(found: StoredDocument<Self>) -> Self {
-        found.value
-    }
-}
+hearth_kit::watched_as_is!(KeyUsage);
 
 impl KeyUsage {
     fn add(&mut self, day: i64, requests: i64) {

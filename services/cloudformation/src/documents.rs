@@ -10,8 +10,8 @@
 use std::collections::BTreeMap;
 
 use hearth_core::iam::SessionAttributes;
+use hearth_kit::DocumentType;
 pub(crate) use hearth_kit::cloudformation::PhysicalResource;
-use hearth_kit::{DocumentType, StoredDocument, WatchedDocument};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -188,15 +188,9 @@ impl Operation {
     }
 }
 
-/// Every gateway watches all stacks, so that it finds operations that no gateway is running. It
-/// does not see their secret members, such as the values of outputs.
-impl WatchedDocument for Stack {
-    type View = Self;
-
-    fn view(found: StoredDocument<Self>) -> Self {
-        found.value
-    }
-}
+// Every gateway watches all stacks, so that it finds operations that no gateway is running. It
+// does not see their secret members, such as the values of outputs.
+hearth_kit::watched_as_is!(Stack);
 
 impl Stack {
     /// Returns the unique part of the id, which prefixes the names of the stack's documents.

@@ -3,6 +3,7 @@
 //! <https://docs.aws.amazon.com/AmazonCloudWatch/latest/monitoring/cloudwatch-and-eventbridge.html>
 //! <https://docs.aws.amazon.com/AmazonCloudWatch/latest/monitoring/alarms-and-actions-Lambda.html>
 
+use hearth_aws_protocol::validate::lower_camel;
 use hearth_kit::Context;
 use serde_json::{Map, Value, json};
 
@@ -54,13 +55,6 @@ fn state(state: &AlarmState) -> Value {
     shown
 }
 
-/// Returns the name with a lowercase first letter.
-fn lowercase_first(name: &str) -> String {
-    let mut letters = name.chars();
-    let first = letters.next().map(|first| first.to_ascii_lowercase());
-    first.into_iter().chain(letters).collect()
-}
-
 /// Converts a metric to the format of alarm events, where the dimensions are a map instead of a
 /// list.
 fn metric(members: &Map<String, Value>) -> Value {
@@ -88,13 +82,13 @@ fn query(query: &Value) -> Value {
                         Some(own) if name == "Metric" => metric(own),
                         _ => value.clone(),
                     };
-                    (lowercase_first(name), value)
+                    (lower_camel(name), value)
                 });
                 Value::Object(parts.collect())
             }
             _ => value.clone(),
         };
-        (lowercase_first(name), value)
+        (lower_camel(name), value)
     });
     let mut members: Map<String, Value> = members.collect();
     members.entry("returnData").or_insert(Value::Bool(true));

@@ -5,12 +5,13 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use hearth_aws_protocol::cors::CorsRequest;
+use hearth_aws_protocol::proxy::reply::json_response;
 use hearth_core::ids::AccountId;
 use hearth_kit::{Context, Error, FrontendFuture, HttpFrontend, Mirror, Service};
-use http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, AUTHORIZATION, HeaderValue};
 use http::request::Parts;
 use http::{Request, Response, StatusCode};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::documents::Pool;
 use crate::{MODEL, pages, tokens};
@@ -98,14 +99,6 @@ fn owner(mirror: &Mirror, parts: &Parts) -> Option<AccountId> {
         return mirror.by_id::<Pool>(pool).map(|(account, _)| account);
     }
     pages::locate_page(mirror, parts).map(|location| location.account)
-}
-
-pub(crate) fn json_response(status: StatusCode, body: &Value) -> Response<Bytes> {
-    let mut response = Response::new(Bytes::from(body.to_string()));
-    *response.status_mut() = status;
-    let json = HeaderValue::from_static("application/json");
-    response.headers_mut().insert(CONTENT_TYPE, json);
-    response
 }
 
 /// Returns a pool's OpenID configuration or its public keys (JWKS), depending on `path`. `base` is

@@ -6,6 +6,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
+use hearth_aws_protocol::proxy::reply::json_response;
 use hearth_kit::Error;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
@@ -14,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::documents::{JsonObject, User, UserSecrets, list_contains, read_setting};
-use crate::frontend::json_response;
 use crate::model::AuthenticationResultType;
 use crate::pool_context::{AppClient, PoolContext, invalid, text};
 use crate::signin::{AuthParams, SignInAttempt};

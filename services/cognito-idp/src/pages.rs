@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use form_urlencoded::{Serializer, parse};
 use hearth_aws_protocol::FailureCause;
+use hearth_aws_protocol::proxy::reply::json_response;
 use hearth_core::ids::AccountId;
 use hearth_kit::{Context, Error, Mirror};
 use http::header::{
@@ -16,7 +17,6 @@ use http::{Method, Response, StatusCode};
 use serde_json::json;
 
 use crate::documents::{Domain, User, UserSecrets, VerificationCode, list_contains};
-use crate::frontend::json_response;
 use crate::model::InitiateAuthResponse;
 use crate::oauth::{self, AuthorizationCode};
 use crate::pool_context::{AppClient, PoolContext, invalid};

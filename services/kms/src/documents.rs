@@ -262,13 +262,7 @@ impl DocumentType for Alias {
     const KIND: &'static str = "kms/alias";
 }
 
-impl WatchedDocument for Alias {
-    type View = Self;
-
-    fn view(found: StoredDocument<Self>) -> Self {
-        found.value
-    }
-}
+hearth_kit::watched_as_is!(Alias);
 
 /// A grant. The name of its document is `KEY ID/GRANT ID`.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -19,9 +19,7 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::ids::AccountId;
 use hearth_core::logs::GroupName;
 use hearth_core::store::DocumentType;
-use hearth_kit::{
-    BackgroundTaskFuture, Context, Counters, NewDocument, StoredDocument, WatchedDocument,
-};
+use hearth_kit::{BackgroundTaskFuture, Context, Counters, NewDocument};
 use hearth_node::blocking;
 use hearth_node::telemetry::admit_log_line;
 use hearth_proto::internal::v1 as pb;
@@ -80,13 +78,7 @@ impl DocumentType for ReaderState {
     const KIND: &'static str = "logs/reader";
 }
 
-impl WatchedDocument for ReaderState {
-    type View = Self;
-
-    fn view(found: StoredDocument<Self>) -> Self {
-        found.value
-    }
-}
+hearth_kit::watched_as_is!(ReaderState);
 
 /// Returns the accounts with filters.
 fn accounts(cx: &Context) -> BTreeSet<AccountId> {

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use hearth_core::Arn;
-use hearth_kit::{Context, DocumentType, Error, StoredDocument, WatchedDocument};
+use hearth_kit::{Context, DocumentType, Error};
 use serde::{Deserialize, Serialize};
 
 use crate::error_document::S3ErrorDocument;
@@ -60,13 +60,7 @@ impl DocumentType for BucketNotifications {
     const KIND: &'static str = "s3events/bucket";
 }
 
-impl WatchedDocument for BucketNotifications {
-    type View = Self;
-
-    fn view(found: StoredDocument<Self>) -> Self {
-        found.value
-    }
-}
+hearth_kit::watched_as_is!(BucketNotifications);
 
 impl BucketNotifications {
     /// Returns the notification configuration of a bucket, if it has one.

@@ -4,9 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hearth_kit::{
-    Context, DocumentType, Error, ErrorCode, NewDocument, StoredDocument, WatchedDocument, transact,
-};
+use hearth_kit::{Context, DocumentType, Error, ErrorCode, NewDocument, transact};
 use serde::{Deserialize, Serialize};
 
 use crate::configuration::BucketNotifications;
@@ -24,13 +22,7 @@ impl DocumentType for BucketSettings {
     const KIND: &'static str = "s3events/settings";
 }
 
-impl WatchedDocument for BucketSettings {
-    type View = Self;
-
-    fn view(found: StoredDocument<Self>) -> Self {
-        found.value
-    }
-}
+hearth_kit::watched_as_is!(BucketSettings);
 
 /// The settings that AWS gives to a new bucket.
 impl Default for BucketSettings {

@@ -1,6 +1,7 @@
 //! Targets: the operation that a schedule calls, and its input.
 //! Source: "Managing targets" of EventBridge Scheduler's user guide.
 
+use hearth_aws_protocol::validate::upper_camel;
 use hearth_core::Arn;
 use hearth_kit::{CallError, Context, TargetKind, TargetMessage};
 use serde_json::Value;
@@ -144,12 +145,10 @@ fn universal(named: &str, input: &str) -> Result<ApiCall, String> {
         .filter(|(_, operation)| !operation.is_empty())
         .ok_or("Provided Arn is not in correct format.")?;
     let renamed = RENAMED.iter().find(|(name, _)| *name == service);
-    let mut letters = operation.chars();
-    let first = letters.next().map(|first| first.to_ascii_uppercase());
     match hearth_core::json::from_str(input) {
         Ok(input @ Value::Object(_)) => Ok(ApiCall {
             service: renamed.map_or(service, |(_, name)| name).to_owned(),
-            operation: first.into_iter().chain(letters).collect(),
+            operation: upper_camel(operation),
             input,
         }),
         _ => Err("Invalid Input for target: it must be a JSON object.".to_owned()),

@@ -362,6 +362,15 @@ fn compact(json: &str) -> String {
     json.chars().filter(is_retained).collect()
 }
 
+/// Returns a response with a JSON body.
+pub fn json_response(status: StatusCode, body: &Value) -> Response<Bytes> {
+    let mut response = Response::new(Bytes::from(body.to_string()));
+    *response.status_mut() = status;
+    let json = HeaderValue::from_static("application/json");
+    response.headers_mut().insert(CONTENT_TYPE, json);
+    response
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

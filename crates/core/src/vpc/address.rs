@@ -6,6 +6,8 @@ use std::str::FromStr;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
+use crate::ids::string_conversions;
+
 /// The error for a text that is neither a range nor a route.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not of the form {example}")]
@@ -82,18 +84,7 @@ impl FromStr for Cidr {
     }
 }
 
-impl TryFrom<String> for Cidr {
-    type Error = AddressError;
-    fn try_from(text: String) -> Result<Self, AddressError> {
-        text.parse()
-    }
-}
-
-impl From<Cidr> for String {
-    fn from(range: Cidr) -> Self {
-        range.to_string()
-    }
-}
+string_conversions!(Cidr);
 
 /// A range of consecutive addresses, such as `10.1.0.128-10.1.0.254`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]

@@ -2,6 +2,7 @@
 //! API use this for resources that no stack created.
 
 use hearth_aws_protocol::shape::{Shape, ShapeKind};
+use hearth_aws_protocol::validate::upper_camel;
 use serde_json::{Map, Value, json};
 
 use super::job::{call, member};
@@ -414,12 +415,10 @@ fn as_property(name: &str, value: &Value, shape: Option<&'static Shape>) -> Valu
                     ShapeKind::Map { value, .. } => Some(*value),
                     _ => member_of(shape, name),
                 });
-                let mut letters = name.chars();
-                let first = letters.next().filter(|_| is_structure);
-                let capital = first.map(|first| first.to_ascii_uppercase());
-                let name = match capital {
-                    Some(capital) => capital.to_string() + letters.as_str(),
-                    None => name.clone(),
+                let name = if is_structure {
+                    upper_camel(name)
+                } else {
+                    name.clone()
                 };
                 (name.clone(), as_property(&name, value, of))
             };

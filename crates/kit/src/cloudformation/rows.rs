@@ -1,6 +1,7 @@
 //! Resource types that follow a common pattern: one operation creates the resource and returns its
 //! id, and the other operations take the properties again, with the ids.
 
+use hearth_aws_protocol::validate::upper_camel;
 use serde_json::{Map, Value};
 
 use super::job::{member, physical};
@@ -92,13 +93,8 @@ impl CrudResource {
         let mut handle: Map<String, Value> = path.collect();
         handle.insert(self.id.to_owned(), id.as_str().into());
         let mut attributes = handle.clone();
-        attributes.extend(response.iter().filter(|(_, value)| !value.is_object()).map(
-            |(name, value)| {
-                let mut letters = name.chars();
-                let first = letters.next().map(|first| first.to_ascii_uppercase());
-                (first.into_iter().chain(letters).collect(), value.clone())
-            },
-        ));
+        let scalars = response.iter().filter(|(_, value)| !value.is_object());
+        attributes.extend(scalars.map(|(name, value)| (upper_camel(name), value.clone())));
         physical(id, Value::Object(attributes), Value::Object(handle))
     }
 }

@@ -10,10 +10,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use hearth_aws_protocol::proxy::reply::json_response;
 use hearth_node::slots::Slots;
 use http::header::{
-    AUTHORIZATION, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY,
-    X_CONTENT_TYPE_OPTIONS,
+    AUTHORIZATION, CACHE_CONTROL, CONTENT_SECURITY_POLICY, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
@@ -143,7 +143,9 @@ impl Console {
     fn page(&self, app: &App, parts: &Parts) -> Option<Response<Bytes>> {
         let name = match parts.uri.path() {
             _ if !matches!(parts.method, Method::GET | Method::HEAD) => return None,
-            "/_console/config" => return Some(json_response(&self.config(app, parts))),
+            "/_console/config" => {
+                return Some(json_response(StatusCode::OK, &self.config(app, parts)));
+            }
             "/" | "/ui" => INDEX,
             path if path.starts_with("/ui/") => INDEX,
             path => path.strip_prefix("/_console/")?,
@@ -190,17 +192,8 @@ pub(super) fn add_security_headers(headers: &mut HeaderMap, is_own: bool) {
     headers.insert("cross-origin-resource-policy", value("same-origin"));
 }
 
-fn json_response(body: &Value) -> Response<Bytes> {
-    let mut response = Response::new(body.to_string().into());
-    let json = HeaderValue::from_static("application/json");
-    response.headers_mut().insert(CONTENT_TYPE, json);
-    response
-}
-
 fn error_response(status: StatusCode, message: &str) -> Response<Bytes> {
-    let mut response = json_response(&json!({"Message": message}));
-    *response.status_mut() = status;
-    response
+    json_response(status, &json!({"Message": message}))
 }
 
 fn with_port(origin: &str, port: u16) -> String {

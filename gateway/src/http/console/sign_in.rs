@@ -7,17 +7,19 @@ use std::sync::Arc;
 
 use hearth_api::sign_in;
 use hearth_aws_protocol::ApiError;
+use hearth_aws_protocol::proxy::reply::json_response;
 use hearth_core::limits::SESSION_MAX_S;
 use hearth_kit::{BodyLimit, Caller, Identity, RequestInfo};
 use hearth_lambda::codes;
 use hearth_node::credentials::{Session, SessionOwner, TemporaryCredentials};
 use hearth_routing::client_address;
+use http::StatusCode;
 use http::request::Parts;
 use hyper::body::Incoming;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{Console, error_response, json_response};
+use super::{Console, error_response};
 use crate::app::App;
 use crate::endpoint::PublicEndpoint;
 use crate::http::audit::AuditRecord;
@@ -103,7 +105,7 @@ pub(in crate::http) async fn handle(
         }
     };
     let response = match handled.await {
-        Ok(output) => json_response(&output),
+        Ok(output) => json_response(StatusCode::OK, &output),
         Err(error) => {
             audit.set_error(&error);
             error_response(error.status(), error.message())

@@ -1,6 +1,7 @@
 //! CloudFormation updates of REST API sub-resources. API Gateway accepts updates only as patch
 //! operations, so this module computes the patch from the current state to the desired one.
 
+use hearth_aws_protocol::validate::lower_camel;
 use hearth_kit::CallError;
 use hearth_kit::cloudformation::{ResourceJob, text};
 use serde_json::{Value, json};
@@ -45,7 +46,7 @@ pub(super) async fn apply(
     let mut patch = Patch::default();
     for (property, value) in desired {
         let renamed = RENAMED.iter().find(|(known, _)| known == property);
-        let member = renamed.map_or_else(|| lower_first(property), |(_, name)| (*name).to_owned());
+        let member = renamed.map_or_else(|| lower_camel(property), |(_, name)| (*name).to_owned());
         patch.property(&member, current.get(&member).unwrap_or(&Value::Null), value);
     }
     if !patch.0.is_empty() {
@@ -65,12 +66,6 @@ pub(super) fn changed<'j>(job: &'j ResourceJob<'_>, except: &[&str]) -> Vec<(&'j
         None => Value::Null,
     };
     names.map(|name| (name, value(name))).collect()
-}
-
-fn lower_first(name: &str) -> String {
-    let mut letters = name.chars();
-    let first = letters.next().map(|first| first.to_ascii_lowercase());
-    first.into_iter().chain(letters).collect()
 }
 
 /// Escapes a name for use as a path segment.
@@ -148,7 +143,7 @@ impl Patch {
                     let name = if member == "variables" {
                         escape(name)
                     } else {
-                        lower_first(name)
+                        lower_camel(name)
                     };
                     for (key, value) in members(value) {
                         self.push("replace", &format!("{path}/{name}/{}", escape(key)), value);
@@ -174,7 +169,7 @@ impl Patch {
             self.push("add", "/apiStages", &name.as_str().into());
             for (method, limits) in members(&stage["Throttle"]) {
                 for (limit, value) in members(limits) {
-                    let (method, limit) = (method_path(method), lower_first(limit));
+                    let (method, limit) = (method_path(method), lower_camel(limit));
                     let path = format!("/apiStages/{name}/throttle/{method}/{limit}");
                     self.push("replace", &path, value);
                 }

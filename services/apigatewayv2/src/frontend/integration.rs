@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::{Either, select};
 use hearth_apigateway_shared::functions::{FunctionTarget, function_arn_from_uri};
 use hearth_apigateway_shared::roles::assume_role;
-use hearth_aws_protocol::proxy::reply::ProxyResponse;
+use hearth_aws_protocol::proxy::reply::{ProxyResponse, json_response};
 use hearth_kit::{CallError, Context, InvocationOutput};
 use http::header::{
     CONNECTION, CONTENT_LENGTH, HOST, HeaderName, HeaderValue, TRANSFER_ENCODING, UPGRADE,
@@ -18,7 +18,7 @@ use serde_json::{Map, Value, json};
 
 use super::mapping::expand;
 use super::request::RoutedRequest;
-use super::{error_response, event, json_response};
+use super::{error_response, event};
 use crate::program::Integration;
 
 /// The content type for a response that specifies none. The value comes from AWS's own test tool,

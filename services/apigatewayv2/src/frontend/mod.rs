@@ -21,9 +21,10 @@ use hearth_apigateway_shared::access_log::{self, AccessLogs};
 use hearth_apigateway_shared::authorization::has_dot_segment;
 use hearth_apigateway_shared::metrics::CompletedRequest;
 use hearth_aws_protocol::cors::CorsRequest;
+use hearth_aws_protocol::proxy::reply::json_response;
 use hearth_core::usage::items::HTTP_REQUESTS;
 use hearth_kit::{Context, FrontendFuture, HttpFrontend};
-use http::header::{CONTENT_TYPE, HeaderValue};
+use http::header::HeaderValue;
 use http::request::Parts;
 use http::{Request, Response, StatusCode};
 use serde_json::{Value, json};
@@ -48,14 +49,6 @@ pub(crate) fn http_frontend() -> HttpFrontend {
 /// Returns the gateway's own error response: `{"message":"Not Found"}`.
 pub(crate) fn error_response(status: StatusCode, message: &str) -> Response<Bytes> {
     json_response(status, &json!({"message": message}))
-}
-
-fn json_response(status: StatusCode, body: &Value) -> Response<Bytes> {
-    let mut response = Response::new(Bytes::from(body.to_string()));
-    *response.status_mut() = status;
-    let json = HeaderValue::from_static("application/json");
-    response.headers_mut().insert(CONTENT_TYPE, json);
-    response
 }
 
 fn not_found() -> Response<Bytes> {

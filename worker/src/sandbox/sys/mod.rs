@@ -9,3 +9,12 @@ pub(crate) mod mount;
 pub(crate) mod net;
 pub(crate) mod notify;
 pub(crate) mod process;
+
+/// Returns the result of a system call, or `errno` if the result is negative.
+fn check<T: Default + PartialOrd>(result: T) -> std::io::Result<T> {
+    if result < T::default() {
+        Err(std::io::Error::last_os_error())
+    } else {
+        Ok(result)
+    }
+}

@@ -5,6 +5,8 @@ use std::ffi::CStr;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
 
+use super::check;
+
 /// Makes a mount read-only. This and the following constants are attributes for `mount_setattr`,
 /// not the `MS_` flags of `mount`.
 pub(crate) const ATTR_RDONLY: u64 = 0x1;
@@ -32,14 +34,6 @@ struct MountAttr {
     attr_clr: u64,
     propagation: u64,
     userns_fd: u64,
-}
-
-fn check(result: libc::c_long) -> io::Result<libc::c_long> {
-    if result < 0 {
-        Err(io::Error::last_os_error())
-    } else {
-        Ok(result)
-    }
 }
 
 /// Returns a detached, private bind mount of the directory tree at `path`, with these attributes.

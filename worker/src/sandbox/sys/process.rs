@@ -15,6 +15,8 @@ use nix::sched::{CloneFlags, setns};
 use nix::sys::prctl;
 use nix::unistd::{Gid, Pid, Uid, setgid, setgroups, setuid};
 
+use super::check;
+
 /// The `clone3` flag that starts the child inside a cgroup. It is defined here because the type of
 /// libc's constant is too narrow for its value.
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
@@ -26,14 +28,6 @@ pub(crate) enum CloneSide {
     Child,
     /// The parent process, with the child's process id and pidfd.
     Parent(Pid, OwnedFd),
-}
-
-fn check(result: libc::c_long) -> io::Result<libc::c_long> {
-    if result < 0 {
-        Err(io::Error::last_os_error())
-    } else {
-        Ok(result)
-    }
 }
 
 /// Calls `clone3` with these namespace flags, and requests a pidfd for the child. If `cgroup` is
@@ -142,7 +136,7 @@ pub(crate) fn keep_only<const COUNT: usize>(
         } else {
             // SAFETY: plain system call on a descriptor that this function owned.
             let copy = unsafe { libc::fcntl(raw, libc::F_DUPFD_CLOEXEC, past) };
-            check(libc::c_long::from(copy))?;
+            check(copy)?;
             copy
         };
     }
@@ -181,7 +175,7 @@ pub(crate) fn wait_for(pid: Option<Pid>) -> io::Result<(Pid, i32)> {
     let mut status = 0;
     // SAFETY: `status` outlives the call.
     let pid = unsafe { libc::waitpid(pid.map_or(-1, Pid::as_raw), &raw mut status, 0) };
-    check(libc::c_long::from(pid))?;
+    check(pid)?;
     Ok((Pid::from_raw(pid), status))
 }
 
@@ -190,7 +184,7 @@ pub(crate) fn reap() -> io::Result<Option<(Pid, i32)>> {
     let mut status = 0;
     // SAFETY: `status` outlives the call.
     let pid = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG) };
-    check(libc::c_long::from(pid))?;
+    check(pid)?;
     Ok((pid > 0).then(|| (Pid::from_raw(pid), status)))
 }
 
@@ -298,7 +292,7 @@ pub(crate) fn run_beside(command: &mut Command, pidfd: OwnedFd, id: u32, kept: &
         for number in (0..32_u64).filter(|number| (set >> number) & 1 == 1) {
             // SAFETY: PR_CAP_AMBIENT takes integers only.
             let raised = unsafe { libc::prctl(libc::PR_CAP_AMBIENT, raise, number, 0_u64, 0_u64) };
-            check(raised.into())?;
+            check(raised)?;
         }
         Ok(prctl::set_no_new_privs()?)
     };

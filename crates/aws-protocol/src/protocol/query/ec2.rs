@@ -11,13 +11,12 @@ use super::encode::{body, element, respond, text};
 use crate::error::ApiError;
 use crate::model::Operation;
 use crate::shape::{Member, Shape, ShapeKind};
+use crate::validate::upper_camel;
 use crate::wire::SerializedOutput;
 
 /// Returns the name of a member in forms: its name in XML, with a capital first letter.
 pub(super) fn field(member: &Member) -> String {
-    let mut letters = member.body_name.chars();
-    let first = letters.next().map(|first| first.to_ascii_uppercase());
-    first.into_iter().chain(letters).collect()
+    upper_camel(member.body_name)
 }
 
 /// Encodes a success response.
