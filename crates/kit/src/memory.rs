@@ -83,6 +83,11 @@ impl InMemoryPlatform {
         Arc::new(memory)
     }
 
+    /// Creates a platform with services that call each other. External servers return an empty 200.
+    pub fn with_services(now_ms: u64, services: Vec<Service>) -> Arc<Self> {
+        Self::serving(now_ms, services, |_, _| Response::default())
+    }
+
     /// Creates a platform with services that call each other, and with external servers. One
     /// function fakes all external servers, given the service name and the request.
     pub fn serving(

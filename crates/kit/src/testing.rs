@@ -1,10 +1,12 @@
 //! Helpers for tests on the [`InMemoryPlatform`](crate::InMemoryPlatform): fake services, and calls
 //! with JSON as clients send it.
 
+use std::sync::Arc;
+
 use hearth_aws_protocol::model::Model;
 use serde_json::{Map, Value, json};
 
-use crate::{Context, Error, ErrorCode, SerializedOutput, Service, run};
+use crate::{Context, Error, ErrorCode, InMemoryPlatform, SerializedOutput, Service, run};
 
 /// The members of a response, or the code and the message of an error.
 pub type CallResult = Result<Value, (ErrorCode, String)>;
@@ -23,6 +25,41 @@ pub fn call(service: &Service, cx: &Context, operation: &str, input: Value) -> C
     let response = run(service.call(cx, operation, members.into()));
     let response = response.map_err(|error| (error.code(), error.message().to_owned()))?;
     Ok(response.members().expect("an output is an object").into())
+}
+
+/// A client of one service, which calls it as the owner of the account `123456789012`.
+#[derive(Debug)]
+pub struct TestClient {
+    /// The service that is tested.
+    pub service: Service,
+    /// The platform on which the service runs.
+    pub memory: Arc<InMemoryPlatform>,
+    /// The context of each call.
+    pub cx: Context,
+}
+
+impl TestClient {
+    /// Creates a client of `service`.
+    pub fn new(service: Service, memory: Arc<InMemoryPlatform>) -> Self {
+        let cx = memory.context(&"123456789012".parse().expect("the id has 12 digits"));
+        Self {
+            service,
+            memory,
+            cx,
+        }
+    }
+
+    /// Calls an operation, as [`call`] does.
+    pub fn call(&self, operation: &str, input: Value) -> CallResult {
+        call(&self.service, &self.cx, operation, input)
+    }
+
+    /// Calls an operation, and panics if it fails.
+    pub fn ok(&self, operation: &str, input: Value) -> Value {
+        let shown = input.to_string();
+        let response = self.call(operation, input);
+        response.unwrap_or_else(|error| panic!("{operation} {shown}: {error:?}"))
+    }
 }
 
 /// Returns the members of two JSON objects. Those of `more` replace those of `base`.

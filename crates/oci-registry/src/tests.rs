@@ -290,7 +290,7 @@ async fn a_password_does_not_go_to_a_token_server_without_tls() {
 }
 
 #[tokio::test]
-async fn a_file_of_cas_may_be_put_right_while_the_node_runs() {
+async fn the_ca_file_is_read_again_when_it_is_created_or_replaced() {
     let registry = ScriptedRegistry::start().await;
     let manifest = image(&registry);
     registry.on("/v2/fn/manifests/1", [scripted(200, manifest)]);
@@ -306,22 +306,6 @@ async fn a_file_of_cas_may_be_put_right_while_the_node_runs() {
     assert!(text.contains("registries.ca cannot be used"), "{text}");
     // An empty CA file is valid, which is enough for this test.
     std::fs::write(&options.ca, "").unwrap();
-    client.image(&reference, "amd64").await.unwrap();
-}
-
-#[tokio::test]
-async fn a_file_of_cas_that_was_replaced_is_read_anew() {
-    let registry = ScriptedRegistry::start().await;
-    let manifest = image(&registry);
-    registry.on("/v2/fn/manifests/1", [scripted(200, manifest)]);
-    let dir = tempfile::tempdir().unwrap();
-    let options = RegistryOptions {
-        ca: dir.path().join("ca.pem"),
-        ..registry.options()
-    };
-    std::fs::write(&options.ca, "").unwrap();
-    let client = Registry::new(options.clone());
-    let reference = registry.reference("fn:1");
     client.image(&reference, "amd64").await.unwrap();
     std::fs::write(&options.ca, "-----BEGIN CERTIFICATE-----\n").unwrap();
     let error = client.image(&reference, "amd64").await.unwrap_err();

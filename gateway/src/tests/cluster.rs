@@ -281,6 +281,12 @@ pub(crate) async fn cluster(
     cluster_with(functions, workers, grants, |_| {}).await
 }
 
+/// Starts a cluster with one worker, which runs the function `echo`.
+pub(crate) async fn echo_cluster(change: impl FnOnce(&mut Options)) -> Cluster {
+    let worker = FakeWorker::new(1, 9, &[("echo", 1)]);
+    cluster_with(&["echo"], vec![worker], Some(9), change).await
+}
+
 pub(crate) async fn cluster_with(
     functions: &[&str],
     workers: Vec<FakeWorker>,

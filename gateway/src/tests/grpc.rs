@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 use tonic::{Code, Request};
 
-use super::cluster::{KEY, SECRET, cluster, cluster_with};
+use super::cluster::{KEY, SECRET, cluster, cluster_with, echo_cluster};
 use super::worker::FakeWorker;
 use crate::tests::zip_with;
 
@@ -127,8 +127,7 @@ async fn a_message_that_does_not_come_is_not_waited_for() {
 
 #[tokio::test]
 async fn messages_are_within_the_memory_of_all_bodies() {
-    let worker = FakeWorker::new(1, 9, &[("echo", 1)]);
-    let cluster = cluster_with(&["echo"], vec![worker], Some(9), |options| {
+    let cluster = echo_cluster(|options| {
         options.max_body_memory = HumanSize::from_mib(1);
     })
     .await;

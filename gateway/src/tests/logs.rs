@@ -10,7 +10,7 @@ use pb::segment_store_server::SegmentStore;
 use serde_json::json;
 use tonic::{Request, Response, Status};
 
-use super::cluster::{SECRET, cluster_with};
+use super::cluster::{SECRET, echo_cluster};
 use super::worker::FakeWorker;
 use crate::options::Auth;
 
@@ -120,8 +120,7 @@ impl SegmentStore for NoSegments {
 
 #[tokio::test]
 async fn workers_are_asked_once_for_all_streams_that_a_filter_names() {
-    let worker = FakeWorker::new(1, 9, &[("echo", 1)]);
-    let cluster = cluster_with(&["echo"], vec![worker], Some(9), |options| {
+    let cluster = echo_cluster(|options| {
         options.auth = Auth::Any;
     })
     .await;

@@ -15,8 +15,7 @@ use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 
-use super::cluster::{Cluster, cluster_with};
-use super::worker::FakeWorker;
+use super::cluster::{Cluster, echo_cluster};
 use crate::options::Auth;
 
 /// Returns an HTTP/2 client with a zero flow-control window, so that it receives only the head of
@@ -34,8 +33,7 @@ pub(super) async fn without_window(cluster: &Cluster) -> SendRequest<Full<Bytes>
 
 #[tokio::test]
 async fn an_unread_code_download_delays_only_other_downloads() {
-    let worker = FakeWorker::new(1, 9, &[("echo", 1)]);
-    let cluster = cluster_with(&["echo"], vec![worker], Some(9), |options| {
+    let cluster = echo_cluster(|options| {
         // This budget is enough for only one download of the 2 MiB code package.
         options.max_body_memory = HumanSize::from_mib(3);
     })
@@ -65,8 +63,7 @@ async fn an_unread_code_download_delays_only_other_downloads() {
 /// wait forever.
 #[tokio::test]
 async fn a_client_that_takes_nothing_of_its_response_is_cut_off() {
-    let worker = FakeWorker::new(1, 9, &[("echo", 1)]);
-    let cluster = cluster_with(&["echo"], vec![worker], Some(9), |options| {
+    let cluster = echo_cluster(|options| {
         options.auth = Auth::Any;
         options.body_timeout = HumanDuration::from_secs(2);
     })
@@ -86,8 +83,7 @@ async fn a_client_that_takes_nothing_of_its_response_is_cut_off() {
 
 #[tokio::test]
 async fn unread_rejections_do_not_count_as_requests() {
-    let worker = FakeWorker::new(1, 9, &[("echo", 1)]);
-    let cluster = cluster_with(&["echo"], vec![worker], Some(9), |options| {
+    let cluster = echo_cluster(|options| {
         options.max_requests = 2;
     })
     .await;
@@ -105,8 +101,7 @@ async fn unread_rejections_do_not_count_as_requests() {
 
 #[tokio::test]
 async fn a_request_without_a_body_needs_memory_too() {
-    let worker = FakeWorker::new(1, 9, &[("echo", 1)]);
-    let cluster = cluster_with(&["echo"], vec![worker], Some(9), |options| {
+    let cluster = echo_cluster(|options| {
         options.auth = Auth::Any;
         options.max_body_memory = HumanSize::from_mib(1);
     })
@@ -133,23 +128,26 @@ pub(super) fn endless_body(length: usize) -> BoxBody<Bytes, Infallible> {
     ))
 }
 
+/// Returns an HTTP/2 client for streamed bodies, and the URL that invokes `echo`.
+async fn echo_client(cluster: &Cluster) -> (SendRequest<BoxBody<Bytes, Infallible>>, String) {
+    let address = cluster.gateway.addr;
+    let stream = TcpStream::connect(address).await.unwrap();
+    let connecting = http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
+    let (client, connection): (SendRequest<BoxBody<Bytes, Infallible>>, _) =
+        connecting.await.unwrap();
+    tokio::spawn(connection);
+    let url = format!("http://{address}/2015-03-31/functions/echo/invocations");
+    (client, url)
+}
+
 #[tokio::test]
 async fn bodies_that_do_not_end_leave_as_much_to_others_as_they_take() {
-    let worker = FakeWorker::new(1, 9, &[("echo", 1)]);
-    let cluster = cluster_with(&["echo"], vec![worker], Some(9), |options| {
+    let cluster = echo_cluster(|options| {
         options.auth = Auth::Any;
         options.max_body_memory = HumanSize::from_mib(1);
     })
     .await;
-    let stream = TcpStream::connect(cluster.gateway.addr).await.unwrap();
-    let connecting = http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
-    let (mut client, connection): (SendRequest<BoxBody<Bytes, Infallible>>, _) =
-        connecting.await.unwrap();
-    tokio::spawn(connection);
-    let url = format!(
-        "http://{}/2015-03-31/functions/echo/invocations",
-        cluster.gateway.addr
-    );
+    let (mut client, url) = echo_client(&cluster).await;
     // These bodies use twice the memory that all requests share.
     let mut responses = FuturesUnordered::new();
     for _ in 0..40 {
@@ -167,23 +165,14 @@ async fn bodies_that_do_not_end_leave_as_much_to_others_as_they_take() {
 
 #[tokio::test]
 async fn an_account_that_holds_many_requests_leaves_slots_to_other_accounts() {
-    let worker = FakeWorker::new(1, 9, &[("echo", 1)]);
-    let cluster = cluster_with(&["echo"], vec![worker], Some(9), |options| {
+    let cluster = echo_cluster(|options| {
         options.auth = Auth::Any;
         options.max_requests = 50;
     })
     .await;
-    let stream = TcpStream::connect(cluster.gateway.addr).await.unwrap();
-    let connecting = http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
-    let (mut client, connection): (SendRequest<BoxBody<Bytes, Infallible>>, _) =
-        connecting.await.unwrap();
-    tokio::spawn(connection);
+    let (mut client, url) = echo_client(&cluster).await;
     // Without signature checks, an access key of 12 digits names the account.
     let key = "AWS4-HMAC-SHA256 Credential=111111111111/20260101/us-east-1/lambda/aws4_request";
-    let url = format!(
-        "http://{}/2015-03-31/functions/echo/invocations",
-        cluster.gateway.addr
-    );
     let mut responses = FuturesUnordered::new();
     for _ in 0..50 {
         let request = http::Request::post(&url).header("authorization", key);

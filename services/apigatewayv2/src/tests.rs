@@ -1,11 +1,8 @@
 //! Tests of the operations on the in-memory platform, with JSON as clients send it.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use hearth_core::ids::AccountId;
-use hearth_kit::testing::{CallResult, call};
-use hearth_kit::{Context, InMemoryPlatform, run};
+use hearth_kit::testing::TestClient;
+use hearth_kit::{InMemoryPlatform, run};
 use http::{Request, Response};
 use serde_json::{Value, json};
 
@@ -15,9 +12,9 @@ use crate::model::codes;
 const NOW_MS: u64 = 1_700_000_000_000;
 
 /// A cluster with only API Gateway.
+#[derive(derive_more::Deref)]
 pub(crate) struct Cluster {
-    pub(crate) memory: Arc<InMemoryPlatform>,
-    pub(crate) cx: Context,
+    client: TestClient,
 }
 
 impl Cluster {
@@ -30,18 +27,8 @@ impl Cluster {
         external_service: impl Fn(&str, Request<Bytes>) -> Response<Bytes> + Send + Sync + 'static,
     ) -> Self {
         let memory = InMemoryPlatform::serving(NOW_MS, vec![crate::service()], external_service);
-        let account: AccountId = "123456789012".parse().unwrap();
-        let cx = memory.context(&account);
-        Self { memory, cx }
-    }
-
-    pub(crate) fn call(&self, operation: &str, input: Value) -> CallResult {
-        call(&crate::service(), &self.cx, operation, input)
-    }
-
-    pub(crate) fn ok(&self, operation: &str, input: Value) -> Value {
-        let response = self.call(operation, input.clone());
-        response.unwrap_or_else(|error| panic!("{operation} {input}: {error:?}"))
+        let client = TestClient::new(crate::service(), memory);
+        Self { client }
     }
 
     pub(crate) fn api(&self) -> String {

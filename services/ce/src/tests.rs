@@ -26,7 +26,7 @@ fn lambda() -> Service {
 /// Returns a context in which 2 million requests and 3 messages were counted.
 fn context_with_usage() -> Context {
     let services = vec![crate::service(), lambda()];
-    let memory = InMemoryPlatform::serving(NOW_MS, services, |_, _| http::Response::default());
+    let memory = InMemoryPlatform::with_services(NOW_MS, services);
     let account: AccountId = "123456789012".parse().unwrap();
     let cx = memory.context(&account);
     cx.record_usage(&account, REQUESTS[0], "lambda:function:f", 1_500_000);

@@ -4,11 +4,9 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::executor::block_on;
 use futures::future::{Either, select};
 use hearth_kit::{CallError, Context, InMemoryPlatform};
-use http::Response;
 use serde_json::{Map, Value, json};
 
 const KIND: &str = "AWS::SSM::Parameter";
@@ -19,7 +17,7 @@ fn platform() -> Context {
         hearth_cloudformation::service(),
         hearth_ssm::service(),
     ];
-    let memory = InMemoryPlatform::serving(1_000_000, services, |_, _| Response::new(Bytes::new()));
+    let memory = InMemoryPlatform::with_services(1_000_000, services);
     memory.context(&"123456789012".parse().unwrap())
 }
 

@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use hearth_core::ids::AccountId;
-use hearth_kit::testing::{CallResult, call, fake_service};
-use hearth_kit::{Context, InMemoryPlatform, Service, run};
+use hearth_kit::testing::{TestClient, fake_service};
+use hearth_kit::{InMemoryPlatform, Service, run};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -37,10 +36,10 @@ fn fake(name: &str, operation: &'static str, seen: &RecordedInputs) -> Service {
     })
 }
 
+#[derive(derive_more::Deref)]
 struct TestEnv {
-    memory: Arc<InMemoryPlatform>,
-    service: Service,
-    cx: Context,
+    #[deref]
+    client: TestClient,
     topic: RecordedInputs,
     function: RecordedInputs,
     bus: RecordedInputs,
@@ -55,27 +54,13 @@ impl TestEnv {
             fake("lambda", "Invoke", &function),
             fake("events", "PutEvents", &bus),
         ];
-        let memory =
-            InMemoryPlatform::serving(NOW_S * 1_000, services, |_, _| http::Response::default());
-        let account: AccountId = "123456789012".parse().unwrap();
+        let memory = InMemoryPlatform::with_services(NOW_S * 1_000, services);
         Self {
-            service: crate::service(),
-            cx: memory.context(&account),
-            memory,
+            client: TestClient::new(crate::service(), memory),
             topic,
             function,
             bus,
         }
-    }
-
-    fn call(&self, operation: &str, input: Value) -> CallResult {
-        call(&self.service, &self.cx, operation, input)
-    }
-
-    fn ok(&self, operation: &str, input: Value) -> Value {
-        let shown = input.to_string();
-        let response = self.call(operation, input);
-        response.unwrap_or_else(|error| panic!("{operation} {shown}: {error:?}"))
     }
 
     /// Adds values to the metric `m` of the namespace `n`.

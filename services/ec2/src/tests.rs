@@ -5,8 +5,7 @@ use hearth_kit::{Context, InMemoryPlatform, run};
 use serde_json::{Value, json};
 
 fn context() -> Context {
-    let memory =
-        InMemoryPlatform::serving(0, vec![crate::service()], |_, _| http::Response::default());
+    let memory = InMemoryPlatform::with_services(0, vec![crate::service()]);
     memory.context(&"123456789012".parse().unwrap())
 }
 

@@ -13,8 +13,7 @@ fn call(cx: &hearth_kit::Context, operation: &str, input: Value) -> Value {
 
 #[test]
 fn a_repository_has_policies_and_tags_until_it_is_deleted() {
-    let memory =
-        InMemoryPlatform::serving(0, vec![crate::service()], |_, _| http::Response::default());
+    let memory = InMemoryPlatform::with_services(0, vec![crate::service()]);
     let cx = memory.context(&"123456789012".parse().unwrap());
     let named = json!({"repositoryName": "a/b"});
     let with = |member: &str, value: Value| {

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hearth_kit::testing::{CallResult, call, fake_service, merged};
-use hearth_kit::{Context, Error, InMemoryPlatform, Service, run};
+use hearth_kit::testing::{TestClient, fake_service, merged};
+use hearth_kit::{Error, InMemoryPlatform, Service, run};
 use http::{Request, Response};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -47,10 +47,10 @@ fn fake(name: &str, operation: &'static str, seen: &RecordedInputs) -> Service {
     })
 }
 
+#[derive(derive_more::Deref)]
 struct TestEnv {
-    memory: Arc<InMemoryPlatform>,
-    service: Service,
-    cx: Context,
+    #[deref]
+    client: TestClient,
     queue: RecordedInputs,
     function: RecordedInputs,
     web: Arc<Mutex<Vec<Request<Bytes>>>>,
@@ -72,22 +72,11 @@ impl TestEnv {
             Response::new(Bytes::from_static(br#"{"access_token": "t0ken"}"#))
         });
         Self {
-            service: crate::service(),
-            cx: memory.context(&ACCOUNT.parse().unwrap()),
-            memory,
+            client: TestClient::new(crate::service(), memory),
             queue,
             function,
             web,
         }
-    }
-
-    fn call(&self, operation: &str, input: Value) -> CallResult {
-        call(&self.service, &self.cx, operation, input)
-    }
-
-    fn ok(&self, operation: &str, input: Value) -> Value {
-        let response = self.call(operation, input.clone());
-        response.unwrap_or_else(|error| panic!("{operation} {input}: {error:?}"))
     }
 
     /// Creates a rule on a bus with one target.

@@ -10,8 +10,8 @@ use futures::executor::block_on;
 use hearth_core::events::DELIVERIES;
 use hearth_core::messages::Target;
 use hearth_core::store::Key;
-use hearth_kit::testing::{call, empty_service};
-use hearth_kit::{Context, InMemoryPlatform, SerializedOutput, Service, run};
+use hearth_kit::testing::{TestClient, empty_service};
+use hearth_kit::{InMemoryPlatform, SerializedOutput, Service, run};
 use http::Response;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -53,10 +53,10 @@ fn functions() -> Service {
     })
 }
 
+#[derive(derive_more::Deref)]
 struct TestEnv {
-    memory: Arc<InMemoryPlatform>,
-    service: Service,
-    cx: Context,
+    #[deref]
+    client: TestClient,
     objects: WrittenObjects,
 }
 
@@ -72,15 +72,13 @@ impl TestEnv {
             Response::new(Bytes::new())
         });
         Self {
-            service: crate::service(),
-            cx: memory.context(&"123456789012".parse().unwrap()),
-            memory,
+            client: TestClient::new(crate::service(), memory),
             objects,
         }
     }
 
     fn call(&self, operation: &str, input: Value) -> Result<Value, (String, String)> {
-        let response = call(&self.service, &self.cx, operation, input);
+        let response = self.client.call(operation, input);
         response.map_err(|(code, message)| (code.name.to_owned(), message))
     }
 

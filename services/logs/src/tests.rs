@@ -13,7 +13,7 @@ use hearth_core::logs::{LogGroup, LogGroupChange};
 use hearth_kit::deliveries::{DeliveryAttempt, DeliveryOutcome};
 use hearth_kit::{InMemoryPlatform, NewDocument, run};
 use hearth_logstore::page::EventPosition;
-use http::{Request, Response};
+use http::Request;
 use serde_json::{Map, Value, json};
 
 use super::deliver::{LogDelivery, SubscriptionTarget};
@@ -81,8 +81,7 @@ const NOW_MS: u64 = 1_700_000_000_000;
 
 /// Returns the context of an account with the log group `g`.
 fn with_group() -> Context {
-    let memory =
-        InMemoryPlatform::serving(NOW_MS, vec![service()], |_, _| Response::new(Bytes::new()));
+    let memory = InMemoryPlatform::with_services(NOW_MS, vec![service()]);
     let cx = memory.context(&"123456789012".parse().unwrap());
     let name: GroupName = "g".parse().unwrap();
     let create = LogGroupChange::Create {

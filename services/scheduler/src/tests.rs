@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use hearth_core::ids::AccountId;
-use hearth_kit::testing::{CallResult, call, fake_service};
-use hearth_kit::{Context, Error, InMemoryPlatform, Service, StoredDocument, run};
+use hearth_kit::testing::{CallResult, TestClient, fake_service};
+use hearth_kit::{Error, InMemoryPlatform, Service, StoredDocument, run};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -38,10 +37,10 @@ fn queues(seen: &RecordedInputs) -> Service {
     })
 }
 
+#[derive(derive_more::Deref)]
 struct TestEnv {
-    memory: Arc<InMemoryPlatform>,
-    service: Service,
-    cx: Context,
+    #[deref]
+    client: TestClient,
     seen: RecordedInputs,
 }
 
@@ -49,18 +48,11 @@ impl TestEnv {
     fn new() -> Self {
         let seen = RecordedInputs::default();
         let services = vec![crate::service(), queues(&seen)];
-        let memory = InMemoryPlatform::serving(NOW_MS, services, |_, _| http::Response::default());
-        let account: AccountId = "123456789012".parse().unwrap();
+        let memory = InMemoryPlatform::with_services(NOW_MS, services);
         Self {
-            service: crate::service(),
-            cx: memory.context(&account),
-            memory,
+            client: TestClient::new(crate::service(), memory),
             seen,
         }
-    }
-
-    fn call(&self, operation: &str, input: Value) -> CallResult {
-        call(&self.service, &self.cx, operation, input)
     }
 
     fn create(&self, name: &str, expression: &str, more: Value) -> CallResult {

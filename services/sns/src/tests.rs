@@ -6,9 +6,8 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use hearth_core::ids::AccountId;
-use hearth_kit::testing::{CallResult, call, fake_service};
-use hearth_kit::{Context, Error, InMemoryPlatform, Service, run};
+use hearth_kit::testing::{TestClient, fake_service};
+use hearth_kit::{Error, InMemoryPlatform, Service, run};
 use http::{Request, Response};
 use parking_lot::Mutex;
 use rsa::PublicKey;
@@ -47,10 +46,10 @@ fn fake(name: &str, operation: &'static str, seen: &RecordedInputs) -> Service {
     })
 }
 
+#[derive(derive_more::Deref)]
 struct TestEnv {
-    memory: Arc<InMemoryPlatform>,
-    service: Service,
-    cx: Context,
+    #[deref]
+    client: TestClient,
     queue: RecordedInputs,
     function: RecordedInputs,
     web: Arc<Mutex<Vec<Request<Bytes>>>>,
@@ -79,26 +78,14 @@ impl TestEnv {
             }
             response
         });
-        let account: AccountId = ACCOUNT.parse().unwrap();
-        let mut cx = memory.context(&account);
-        cx.request.origin = "http://hearth:9000".to_owned();
+        let mut client = TestClient::new(crate::service(), memory);
+        client.cx.request.origin = "http://hearth:9000".to_owned();
         Self {
-            service: crate::service(),
-            memory,
-            cx,
+            client,
             queue,
             function,
             web,
         }
-    }
-
-    fn call(&self, operation: &str, input: &Value) -> CallResult {
-        call(&self.service, &self.cx, operation, input.clone())
-    }
-
-    fn ok(&self, operation: &str, input: Value) -> Value {
-        let response = self.call(operation, &input);
-        response.unwrap_or_else(|error| panic!("{operation} {input}: {error:?}"))
     }
 
     fn topic(&self, name: &str, attributes: Value) -> Value {
@@ -392,7 +379,7 @@ fn impossible_messages_get_awss_errors() {
             "Invalid parameter: Message Structure - No default entry in JSON message body",
         ),
     ] {
-        assert_eq!(world.call(operation, &input), Err((code, text.to_owned())));
+        assert_eq!(world.call(operation, input), Err((code, text.to_owned())));
     }
 }
 
@@ -432,7 +419,7 @@ fn impossible_subscriptions_get_awss_errors() {
             "Invalid parameter: AttributeName",
         ),
     ] {
-        assert_eq!(world.call(operation, &input), Err((code, text.to_owned())));
+        assert_eq!(world.call(operation, input), Err((code, text.to_owned())));
     }
 }
 
@@ -474,7 +461,7 @@ fn devices_are_registered_but_get_no_messages() {
     );
     assert_eq!(shown["Attributes"], json!({"Enabled": "true"}));
     let (code, text) = world
-        .call("Publish", &json!({"TargetArn": device, "Message": "m"}))
+        .call("Publish", json!({"TargetArn": device, "Message": "m"}))
         .unwrap_err();
     assert!(
         code == codes::INVALID_PARAMETER && text.contains("does not send mobile push"),
@@ -484,7 +471,7 @@ fn devices_are_registered_but_get_no_messages() {
         "DeletePlatformApplication",
         json!({"PlatformApplicationArn": app}),
     );
-    let missing = world.call("GetEndpointAttributes", &json!({"EndpointArn": device}));
+    let missing = world.call("GetEndpointAttributes", json!({"EndpointArn": device}));
     assert_eq!(missing.unwrap_err().0, codes::NOT_FOUND);
 }
 

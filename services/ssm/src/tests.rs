@@ -1,10 +1,7 @@
 //! Tests of the operations on an in-memory platform, called with JSON as clients call them.
 
-use std::sync::Arc;
-
-use hearth_core::ids::AccountId;
-use hearth_kit::testing::{CallResult, call};
-use hearth_kit::{Context, ErrorCode, InMemoryPlatform, Service};
+use hearth_kit::testing::TestClient;
+use hearth_kit::{ErrorCode, InMemoryPlatform};
 use serde_json::{Value, json};
 
 use crate::model::codes;
@@ -13,34 +10,21 @@ use crate::model::codes;
 const NOW_MS: u64 = 1_700_000_000_000;
 const ARN: &str = "arn:aws:ssm:us-east-1:123456789012:parameter";
 
+#[derive(derive_more::Deref)]
 struct SsmFixture {
-    service: Service,
-    memory: Arc<InMemoryPlatform>,
-    cx: Context,
+    client: TestClient,
 }
 
 impl SsmFixture {
     fn new() -> Self {
         let memory = InMemoryPlatform::new(NOW_MS);
-        let account: AccountId = "123456789012".parse().unwrap();
         Self {
-            service: crate::service(),
-            cx: memory.context(&account),
-            memory,
+            client: TestClient::new(crate::service(), memory),
         }
     }
 
-    fn call(&self, operation: &str, input: &Value) -> CallResult {
-        call(&self.service, &self.cx, operation, input.clone())
-    }
-
-    fn ok(&self, operation: &str, input: Value) -> Value {
-        let response = self.call(operation, &input);
-        response.unwrap_or_else(|error| panic!("{operation} {input}: {error:?}"))
-    }
-
     fn rejected(&self, operation: &str, input: Value) -> (ErrorCode, String) {
-        self.call(operation, &input).unwrap_err()
+        self.call(operation, input).unwrap_err()
     }
 
     fn put(&self, name: &str, value: &str) -> Value {
@@ -316,7 +300,7 @@ fn versions_and_labels_select_a_value() {
     );
     assert!(
         store
-            .call("GetParameter", &json!({"Name": "/a/b:live"}))
+            .call("GetParameter", json!({"Name": "/a/b:live"}))
             .is_err()
     );
 }
@@ -371,7 +355,7 @@ fn a_parameter_keeps_a_hundred_versions_and_is_deleted_whole() {
     assert_eq!(store.ok("PutParameter", put)["Version"], 101);
     assert!(
         store
-            .call("GetParameter", &json!({"Name": "/a/b:1"}))
+            .call("GetParameter", json!({"Name": "/a/b:1"}))
             .is_err()
     );
     assert_eq!(store.value("/a/b:2"), "2");
@@ -396,7 +380,7 @@ fn a_parameter_keeps_a_hundred_versions_and_is_deleted_whole() {
     );
     assert!(
         store
-            .call("GetParameter", &json!({"Name": "/a/b:2"}))
+            .call("GetParameter", json!({"Name": "/a/b:2"}))
             .is_err()
     );
 }

@@ -194,6 +194,8 @@ pub fn check_function(calls: &[MetadataCall]) -> Result<HistoryCheckResult, Stri
 
 #[cfg(test)]
 mod tests {
+    use super::MetadataRequest::{Create, Delete, Get, GetLimit, SetLimit, Update};
+    use super::MetadataResponse::{Conflict, Done, Limit, Missing, Value};
     use super::*;
 
     fn call(
@@ -211,28 +213,17 @@ mod tests {
         }
     }
 
+    fn done(request: MetadataRequest, began: u64, completed: u64) -> MetadataCall {
+        call(request, Some(Done), began, completed)
+    }
+
     #[test]
     fn a_lost_update_is_found() {
         let calls = |seen| {
             [
-                call(
-                    MetadataRequest::Create(1),
-                    Some(MetadataResponse::Done),
-                    0,
-                    1,
-                ),
-                call(
-                    MetadataRequest::Update(2),
-                    Some(MetadataResponse::Done),
-                    2,
-                    3,
-                ),
-                call(
-                    MetadataRequest::Get,
-                    Some(MetadataResponse::Value(seen)),
-                    4,
-                    5,
-                ),
+                done(Create(1), 0, 1),
+                done(Update(2), 2, 3),
+                call(Get, Some(Value(seen)), 4, 5),
             ]
         };
         assert_eq!(check_function(&calls(2)), Ok(HistoryCheckResult::Yes));
@@ -242,20 +233,10 @@ mod tests {
     #[test]
     fn a_delete_that_takes_effect_after_its_response_is_found() {
         let calls = [
-            call(
-                MetadataRequest::Create(1),
-                Some(MetadataResponse::Done),
-                0,
-                1,
-            ),
-            call(MetadataRequest::Delete, Some(MetadataResponse::Done), 2, 3),
-            call(
-                MetadataRequest::Create(2),
-                Some(MetadataResponse::Done),
-                4,
-                5,
-            ),
-            call(MetadataRequest::Get, Some(MetadataResponse::Missing), 6, 7),
+            done(Create(1), 0, 1),
+            done(Delete, 2, 3),
+            done(Create(2), 4, 5),
+            call(Get, Some(Missing), 6, 7),
         ];
         assert!(check_function(&calls).is_err());
     }
@@ -264,19 +245,9 @@ mod tests {
     fn an_unknown_outcome_may_be_either() {
         for seen in [1, 2] {
             let calls = [
-                call(
-                    MetadataRequest::Create(1),
-                    Some(MetadataResponse::Done),
-                    0,
-                    1,
-                ),
-                call(MetadataRequest::Update(2), None, 2, 3),
-                call(
-                    MetadataRequest::Get,
-                    Some(MetadataResponse::Value(seen)),
-                    4,
-                    5,
-                ),
+                done(Create(1), 0, 1),
+                call(Update(2), None, 2, 3),
+                call(Get, Some(Value(seen)), 4, 5),
             ];
             assert_eq!(check_function(&calls), Ok(HistoryCheckResult::Yes));
         }
@@ -286,24 +257,9 @@ mod tests {
     fn a_conflict_needs_a_function() {
         for (deleted, is_good) in [(10, true), (2, false)] {
             let calls = [
-                call(
-                    MetadataRequest::Create(1),
-                    Some(MetadataResponse::Done),
-                    0,
-                    1,
-                ),
-                call(
-                    MetadataRequest::Delete,
-                    Some(MetadataResponse::Done),
-                    deleted,
-                    deleted + 1,
-                ),
-                call(
-                    MetadataRequest::Create(2),
-                    Some(MetadataResponse::Conflict),
-                    5,
-                    6,
-                ),
+                done(Create(1), 0, 1),
+                done(Delete, deleted, deleted + 1),
+                call(Create(2), Some(Conflict), 5, 6),
             ];
             assert_eq!(check_function(&calls).is_ok(), is_good);
         }
@@ -313,25 +269,10 @@ mod tests {
     #[test]
     fn a_deletion_that_is_done_twice_is_found() {
         let calls = [
-            call(
-                MetadataRequest::Create(1),
-                Some(MetadataResponse::Done),
-                0,
-                1,
-            ),
-            call(MetadataRequest::Delete, Some(MetadataResponse::Done), 2, 9),
-            call(
-                MetadataRequest::Create(2),
-                Some(MetadataResponse::Done),
-                4,
-                5,
-            ),
-            call(
-                MetadataRequest::Get,
-                Some(MetadataResponse::Missing),
-                10,
-                11,
-            ),
+            done(Create(1), 0, 1),
+            done(Delete, 2, 9),
+            done(Create(2), 4, 5),
+            call(Get, Some(Missing), 10, 11),
         ];
         assert!(check_function(&calls).is_err());
     }
@@ -339,43 +280,13 @@ mod tests {
     #[test]
     fn limits_are_part_of_the_function_and_end_with_it() {
         let calls = [
-            call(
-                MetadataRequest::Create(1),
-                Some(MetadataResponse::Done),
-                0,
-                1,
-            ),
-            call(
-                MetadataRequest::SetLimit(5),
-                Some(MetadataResponse::Done),
-                2,
-                3,
-            ),
-            call(
-                MetadataRequest::GetLimit,
-                Some(MetadataResponse::Limit(Some(5))),
-                4,
-                5,
-            ),
-            call(MetadataRequest::Delete, Some(MetadataResponse::Done), 6, 7),
-            call(
-                MetadataRequest::GetLimit,
-                Some(MetadataResponse::Missing),
-                8,
-                9,
-            ),
-            call(
-                MetadataRequest::Create(2),
-                Some(MetadataResponse::Done),
-                10,
-                11,
-            ),
-            call(
-                MetadataRequest::GetLimit,
-                Some(MetadataResponse::Limit(None)),
-                12,
-                13,
-            ),
+            done(Create(1), 0, 1),
+            done(SetLimit(5), 2, 3),
+            call(GetLimit, Some(Limit(Some(5))), 4, 5),
+            done(Delete, 6, 7),
+            call(GetLimit, Some(Missing), 8, 9),
+            done(Create(2), 10, 11),
+            call(GetLimit, Some(Limit(None)), 12, 13),
         ];
         assert_eq!(check_function(&calls), Ok(HistoryCheckResult::Yes));
     }

@@ -164,11 +164,8 @@ mod tests {
         for worker in &all[500..] {
             worker.tables.on_report(WorkerLoadReport {
                 free_memory_mib: 128,
-                idle_memory_mib: 0,
                 start_budget: 1,
-                draining: false,
-                pools: Vec::new(),
-                complete: false,
+                ..WorkerLoadReport::default()
             });
         }
         query.rejected.insert(all[500].id);

@@ -154,7 +154,7 @@ pub(crate) struct PermitChanges {
 }
 
 /// The part of a load report about the worker as a whole.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct WorkerLoadReport {
     pub(crate) free_memory_mib: u64,
     pub(crate) idle_memory_mib: u64,

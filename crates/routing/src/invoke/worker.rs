@@ -509,12 +509,9 @@ mod tests {
             .outbox
             .open(Frame::Hello(pb::GatewayHello::default()));
         worker.tables.on_report(WorkerLoadReport {
-            free_memory_mib: 0,
-            idle_memory_mib: 0,
-            start_budget: 0,
-            draining: false,
             pools: vec![(pools.on_demand.clone(), 2, 0)],
             complete: true,
+            ..WorkerLoadReport::default()
         });
         let to = SendContext {
             queue: &queue,

@@ -27,7 +27,7 @@ use hearth_kit::{Context, FrontendFuture, HttpFrontend};
 use http::header::HeaderValue;
 use http::request::Parts;
 use http::{Request, Response, StatusCode};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::address::RequestTarget;
 use self::request::{ClientIdentity, RoutedRequest};

@@ -528,7 +528,7 @@ mod tests {
             .unwrap();
         let (mut client, incoming) = mpsc::channel(4);
         let (outgoing, mut received) = mpsc::channel(4);
-        let talking = accept.begin(cluster.cx, Socket { incoming, outgoing });
+        let talking = accept.begin(cluster.cx.clone(), Socket { incoming, outgoing });
         let script = async {
             for (sent, expected) in [
                 (r#"{"action": "double", "n": 4}"#, r#"{"is": 8}"#),

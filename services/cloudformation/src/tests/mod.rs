@@ -6,12 +6,10 @@ mod updates;
 use std::pin::pin;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::executor::block_on;
 use futures::future::{Either, select};
 use hearth_kit::cloudformation::ResourceTypes;
 use hearth_kit::{Context, InMemoryPlatform, Service};
-use http::Response;
 use serde_json::{Map, Value, json};
 
 use crate::functions::text;
@@ -22,7 +20,7 @@ pub(crate) fn platform() -> (Arc<InMemoryPlatform>, Context) {
         hearth_ssm::service(),
         hearth_apigatewayv2::service(),
     ];
-    let memory = InMemoryPlatform::serving(1_000_000, services, |_, _| Response::new(Bytes::new()));
+    let memory = InMemoryPlatform::with_services(1_000_000, services);
     let cx = memory.context(&"123456789012".parse().unwrap());
     (memory, cx)
 }

@@ -63,11 +63,10 @@ fn labelled(id: u64, permits: u32, memory: u64, labels: &[&str]) -> Arc<Worker> 
     worker.tables.set_connected(true, NOW);
     worker.tables.on_report(WorkerLoadReport {
         free_memory_mib: memory,
-        idle_memory_mib: 0,
         start_budget: 8,
-        draining: false,
         pools: vec![(settings().pools.on_demand.clone(), permits, 0)],
         complete: true,
+        ..WorkerLoadReport::default()
     });
     worker
 }
@@ -453,11 +452,8 @@ fn no_more_sandboxes_are_asked_for_than_a_function_may_add() {
     let (queue, a, settings) = (queue(), worker(1, 10_000, 1 << 30), settings());
     a.tables.on_report(WorkerLoadReport {
         free_memory_mib: 1 << 30,
-        idle_memory_mib: 0,
         start_budget: 5_000,
-        draining: false,
-        pools: Vec::new(),
-        complete: false,
+        ..WorkerLoadReport::default()
     });
     settings.scale_out.on_others(700, NOW);
     let _waiting: Vec<_> = (0..400)
@@ -489,12 +485,9 @@ fn sandboxes_between_two_invocations_are_no_room_for_more_of_the_same() {
     let _waiting = (wait(&queue), wait(&queue), wait(&queue));
     // Both sandboxes that fit into memory become idle. Two waiting invocations get them.
     a.tables.on_report(WorkerLoadReport {
-        free_memory_mib: 0,
         idle_memory_mib: 256,
         start_budget: 8,
-        draining: false,
-        pools: Vec::new(),
-        complete: false,
+        ..WorkerLoadReport::default()
     });
     queue.on_report(&a, free(2, 0), [0, 0], NOW);
     assert_eq!(queue.waiting(), 1);
@@ -504,12 +497,9 @@ fn sandboxes_between_two_invocations_are_no_room_for_more_of_the_same() {
     };
     assert_eq!(evictable_mib(), 0);
     a.tables.on_report(WorkerLoadReport {
-        free_memory_mib: 0,
         idle_memory_mib: 384,
         start_budget: 8,
-        draining: false,
-        pools: Vec::new(),
-        complete: false,
+        ..WorkerLoadReport::default()
     });
     assert_eq!(evictable_mib(), 128, "another version's gives way");
 }
