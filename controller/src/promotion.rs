@@ -3,7 +3,6 @@
 //! stops midway, the next leader finishes the work without an operator (docs/internals/adr/0028).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 
 use hearth_core::Backoff;
@@ -22,27 +21,20 @@ pub(crate) const VOTERS_MAX: usize = 5;
 const EVERY: Backoff = Backoff::from_millis(250, 5_000);
 
 /// The reason why a learner does not vote yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub(crate) enum PromotionBlocker {
     /// There are [`VOTERS_MAX`] voters.
+    #[display("there are {VOTERS_MAX} voters already; remove one")]
     Full,
     /// The learner does not respond to the leader.
+    #[display("it does not respond to the leader")]
     Silent,
     /// The learner is missing this many log entries.
+    #[display("it lacks {_0} entries of the log")]
     Log(u64),
     /// The learner is missing this many archives of function code and layers.
+    #[display("it lacks code (archives: {_0})")]
     Code(usize),
-}
-
-impl fmt::Display for PromotionBlocker {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Full => write!(f, "there are {VOTERS_MAX} voters already; remove one"),
-            Self::Silent => f.write_str("it does not respond to the leader"),
-            Self::Log(entries) => write!(f, "it lacks {entries} entries of the log"),
-            Self::Code(archives) => write!(f, "it lacks code (archives: {archives})"),
-        }
-    }
 }
 
 /// Returns the reason not to promote a learner that is known without asking it about code blobs.

@@ -1,9 +1,9 @@
 //! The locations from which a backup is read: a file, or an object in an S3 bucket.
 
+use std::io;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::{fmt, io};
 
 use futures::{StreamExt as _, stream};
 use object_store::aws::AmazonS3Builder;
@@ -25,9 +25,11 @@ const RETRIES: usize = 4;
 pub(super) type BackupInput = Pin<Box<dyn AsyncRead + Send>>;
 
 /// The location of a backup.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::Display)]
 pub enum BackupSource {
+    #[display("{}", _0.display())]
     File(PathBuf),
+    #[display("{SCHEME}{bucket}/{key}")]
     Object {
         store: Arc<dyn ObjectStore>,
         bucket: String,
@@ -98,13 +100,4 @@ impl BackupSource {
 pub(super) fn store_error(error: object_store::Error) -> io::Error {
     let text = error.to_string();
     io::Error::other(text.split_whitespace().collect::<Vec<_>>().join(" "))
-}
-
-impl fmt::Display for BackupSource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::File(path) => write!(f, "{}", path.display()),
-            Self::Object { bucket, key, .. } => write!(f, "{SCHEME}{bucket}/{key}"),
-        }
-    }
 }

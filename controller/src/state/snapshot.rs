@@ -18,23 +18,12 @@ pub struct Snapshot {
 }
 
 /// The error for a snapshot of a later release.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("snapshot has format version {found}, newest known is {FORMAT_VERSION}")]
 pub struct UnknownFormat {
     /// The format version that the snapshot names.
     pub found: u32,
 }
-
-impl std::fmt::Display for UnknownFormat {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let found = self.found;
-        write!(
-            f,
-            "snapshot has format version {found}, newest known is {FORMAT_VERSION}"
-        )
-    }
-}
-
-impl std::error::Error for UnknownFormat {}
 
 impl Snapshot {
     /// Returns a snapshot of the state as it is now.

@@ -1,27 +1,30 @@
 //! The services that this crate has clients for, and their names.
 
-use std::fmt;
-
 use hearth_core::Arn;
 
 /// A service of AWS, or of a server with the same protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Service {
     /// Amazon DynamoDB: tables and their streams.
+    #[display("DynamoDB")]
     DynamoDb,
     /// Amazon EventBridge: event buses.
     EventBridge,
     /// Amazon Kinesis: data streams.
     Kinesis,
     /// AWS Key Management Service: encryption keys that never leave the service.
+    #[display("KMS")]
     Kms,
     /// Amazon S3: buckets and objects.
     S3,
     /// Amazon SNS: topics.
+    #[display("SNS")]
     Sns,
     /// Amazon SQS: queues.
+    #[display("SQS")]
     Sqs,
     /// AWS Security Token Service: role credentials.
+    #[display("STS")]
     Sts,
 }
 
@@ -88,20 +91,5 @@ impl Service {
             Self::Sqs => "a queue",
             Self::Sts => "a role",
         }
-    }
-}
-
-impl fmt::Display for Service {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::DynamoDb => "DynamoDB",
-            Self::EventBridge => "EventBridge",
-            Self::Kinesis => "Kinesis",
-            Self::Kms => "KMS",
-            Self::S3 => "S3",
-            Self::Sns => "SNS",
-            Self::Sqs => "SQS",
-            Self::Sts => "STS",
-        })
     }
 }

@@ -259,17 +259,32 @@ fn element_constraints(shape: &'static Shape) -> String {
     format!("[{}]", texts.join(", "))
 }
 
+#[derive(derive_more::Display)]
 enum Constraint {
+    #[display("Member must have length less than or equal to {_0}")]
     MaxLength(i64),
+    #[display("Member must have length greater than or equal to {_0}")]
     MinLength(i64),
     /// The maximum length of a blob, which arrives as base64 text.
+    #[display("Member must have length less than or equal to {_0}")]
     MaxBytes(i64),
+    #[display("Member must have length greater than or equal to {_0}")]
     MinBytes(i64),
+    #[display("Member must have value less than or equal to {_0}")]
     MaxInteger(i64),
+    #[display("Member must have value greater than or equal to {_0}")]
     MinInteger(i64),
+    // Use Debug formatting, because it prints 2.0 with its fraction, as Java does.
+    #[display("Member must have value less than or equal to {_0:?}")]
     MaxDouble(f64),
+    #[display("Member must have value greater than or equal to {_0:?}")]
     MinDouble(f64),
+    #[display("Member must satisfy regular expression pattern: {}", _0.java)]
     Pattern(&'static crate::pattern::Pattern),
+    #[display(
+        "Member must satisfy enum value set: [{}]",
+        enumeration::in_model_error_order(_0).join(", ")
+    )]
     OneOf(&'static [&'static str]),
 }
 
@@ -327,38 +342,6 @@ impl Constraint {
             Self::MinDouble(min) => value.as_f64().is_none_or(|v| v >= min),
             Self::Pattern(pattern) => pattern.matches(text()),
             Self::OneOf(values) => values.contains(&text()),
-        }
-    }
-}
-
-impl std::fmt::Display for Constraint {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::MaxLength(n) | Self::MaxBytes(n) => {
-                write!(f, "Member must have length less than or equal to {n}")
-            }
-            Self::MinLength(n) | Self::MinBytes(n) => {
-                write!(f, "Member must have length greater than or equal to {n}")
-            }
-            Self::MaxInteger(n) => write!(f, "Member must have value less than or equal to {n}"),
-            Self::MinInteger(n) => write!(f, "Member must have value greater than or equal to {n}"),
-            // Use Debug formatting, because it prints 2.0 with its fraction, as Java does.
-            Self::MaxDouble(n) => write!(f, "Member must have value less than or equal to {n:?}"),
-            Self::MinDouble(n) => {
-                write!(f, "Member must have value greater than or equal to {n:?}")
-            }
-            Self::Pattern(pattern) => write!(
-                f,
-                "Member must satisfy regular expression pattern: {}",
-                pattern.java
-            ),
-            Self::OneOf(values) => {
-                write!(
-                    f,
-                    "Member must satisfy enum value set: [{}]",
-                    enumeration::in_model_error_order(values).join(", ")
-                )
-            }
         }
     }
 }

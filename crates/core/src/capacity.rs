@@ -1,8 +1,6 @@
 //! The capacity of workers and of the cluster, and the reservations that it cannot back, as users
 //! and operators see them.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use crate::control::NodeSummary;
@@ -13,7 +11,13 @@ use crate::name::FunctionName;
 pub const MEASURED_CHARGES_MAX: usize = 10_000;
 
 /// The memory for sandboxes and the saturation of a worker, or of the cluster.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Display,
+)]
+#[display(
+    "saturation {} %; of {total_mib} MB, {charged_mib} are charged ({used_mib} used), {reserved_mib} reserved and {free_mib} free",
+    self.saturation_percent()
+)]
 pub struct Capacity {
     /// The sum of charged, reserved and free memory.
     pub total_mib: u64,
@@ -51,23 +55,11 @@ impl Capacity {
     }
 }
 
-impl fmt::Display for Capacity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "saturation {} %; of {} MB, {} are charged ({} used), {} reserved and {} free",
-            self.saturation_percent(),
-            self.total_mib,
-            self.charged_mib,
-            self.used_mib,
-            self.reserved_mib,
-            self.free_mib
-        )
-    }
-}
-
 /// A function's reserved concurrency for which the workers hold back too little memory.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
+#[display(
+    "{function} has memory for {backed} of its {requested} reserved sandboxes, at {sandbox_mib} MB each"
+)]
 pub struct UnbackedReservation {
     pub account: AccountId,
     pub function: FunctionName,
@@ -101,16 +93,6 @@ impl UnbackedReservation {
             "Lower the reserved concurrency, or add workers with at least {} MB: reservations take \
              at most half of a worker's memory.{estimate}",
             missing.saturating_mul(2 * u64::from(self.sandbox_mib))
-        )
-    }
-}
-
-impl fmt::Display for UnbackedReservation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{} has memory for {} of its {} reserved sandboxes, at {} MB each",
-            self.function, self.backed, self.requested, self.sandbox_mib
         )
     }
 }

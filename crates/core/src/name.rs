@@ -1,6 +1,5 @@
 //! Parsing and formatting of function names, qualifiers and ARNs as they appear in requests.
 
-use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
@@ -54,7 +53,9 @@ impl FromStr for FunctionName {
 string_conversions!(FunctionName);
 
 /// The version or alias in a function's name.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, derive_more::Display,
+)]
 #[serde(try_from = "String", into = "String")]
 pub enum Qualifier {
     /// `$LATEST` or a number.
@@ -81,15 +82,6 @@ impl FromStr for Qualifier {
 }
 
 string_conversions!(Qualifier);
-
-impl fmt::Display for Qualifier {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Version(version) => version.fmt(f),
-            Self::Alias(alias) => f.write_str(alias),
-        }
-    }
-}
 
 /// The region and account that short names are relative to.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,7 +3,6 @@
 //! The limits are those of "Tag naming limits and requirements" in AWS's guide to tagging.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use futures::future::BoxFuture;
 use hearth_aws_protocol::model::Operation;
@@ -21,30 +20,22 @@ const RESERVED_PREFIX: &str = "aws:";
 
 /// The reason why tags are rejected. `Display` gives a default message, for services without a
 /// known AWS message.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum TagError {
     /// The resource would have more than 50 tags.
+    #[display("A resource has at most {TAGS_MAX} tags.")]
     TooMany,
     /// The tag with this key has an empty key, a key that is too long, or a value that is too long.
+    #[display(
+        "Tag keys have 1 to {KEY_MAX_CHARS} characters, and values at most {VALUE_MAX_CHARS}"
+    )]
     Length(String),
     /// A key starts with `aws:`.
+    #[display("Tags that begin with aws: are reserved.")]
     Reserved,
     /// A request has a key twice.
+    #[display("Duplicate tag keys")]
     Duplicate,
-}
-
-impl fmt::Display for TagError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TooMany => write!(f, "A resource has at most {TAGS_MAX} tags."),
-            Self::Length(_) => write!(
-                f,
-                "Tag keys have 1 to {KEY_MAX_CHARS} characters, and values at most {VALUE_MAX_CHARS}"
-            ),
-            Self::Reserved => f.write_str("Tags that begin with aws: are reserved."),
-            Self::Duplicate => f.write_str("Duplicate tag keys"),
-        }
-    }
 }
 
 /// The service-specific parts of tag validation: the errors, whether duplicate keys are rejected,

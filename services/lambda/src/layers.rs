@@ -1,7 +1,6 @@
 //! Layers: Publish, Get, List and Delete. The permissions of other accounts are in
 //! [`super::layer_policy`].
 
-use std::fmt;
 use std::str::FromStr;
 
 use base64::Engine as _;
@@ -179,7 +178,7 @@ fn numbered(token: &str) -> Option<String> {
 }
 
 /// A position in the list of layers at which the next page resumes.
-#[derive(Debug, PartialEq)]
+#[derive(Debug, PartialEq, derive_more::Display)]
 enum LayerCursor {
     /// Resume after all versions of this layer, because the layer has already been listed.
     After(LayerName),
@@ -196,15 +195,6 @@ impl LayerCursor {
         match listed {
             Some(name) if layer == Some(name.as_str()) => Self::After(name.clone()),
             _ => Self::Within(document),
-        }
-    }
-}
-
-impl fmt::Display for LayerCursor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::After(name) => name.fmt(f),
-            Self::Within(document) => document.fmt(f),
         }
     }
 }

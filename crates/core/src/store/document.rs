@@ -1,7 +1,6 @@
 //! A document: its content as a service writes it, and its form in the store.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
@@ -127,20 +126,13 @@ impl PartialEq for JsonBody {
 impl Eq for JsonBody {}
 
 /// A text that never reaches a disk or a log in plaintext.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
 pub enum Secret {
     /// The plaintext, as it is sent between a gateway and a controller.
+    #[debug("Plain(***)")]
     Plain(String),
     /// The text encrypted with the cluster's key, as it is stored in the Raft log and the
     /// replicated state.
+    #[debug("Sealed(***)")]
     Sealed(String),
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Plain(_) => "Plain(***)",
-            Self::Sealed(_) => "Sealed(***)",
-        })
-    }
 }

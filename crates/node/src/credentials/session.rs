@@ -2,8 +2,6 @@
 //! can read. None of them is stored, so a single session cannot be revoked before it expires. The
 //! policies of its role, and the root key that it comes from, are checked at each request.
 
-use std::fmt;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde::{Deserialize, Serialize};
@@ -89,6 +87,10 @@ pub enum SessionOwner {
 }
 
 /// Temporary credentials for a client. Never print them.
+#[derive(derive_more::Debug)]
+#[debug(
+    "TemporaryCredentials {{ access_key_id: {access_key_id:?}, expires_ms: {expires_ms:?}, .. }}"
+)]
 pub struct TemporaryCredentials {
     /// The access key id: `ASIA...`
     pub access_key_id: String,
@@ -98,15 +100,6 @@ pub struct TemporaryCredentials {
     pub token: String,
     /// The end of the session, in milliseconds since 1970.
     pub expires_ms: u64,
-}
-
-impl fmt::Debug for TemporaryCredentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TemporaryCredentials")
-            .field("access_key_id", &self.access_key_id)
-            .field("expires_ms", &self.expires_ms)
-            .finish_non_exhaustive()
-    }
 }
 
 /// Generates an access key id. The prefix is `AKIA` for users and `ASIA` for sessions.
