@@ -37,15 +37,18 @@ fn code(byte: u8) -> CodeRef {
     CodeRef::archive(Digest([byte; 32]), u64::from(byte))
 }
 
-pub(super) fn configured() -> State {
-    let mut state = State::default();
-    let command = Command::Configure {
+fn configure(code_storage_bytes: u64) -> Command {
+    Command::Configure {
         region: "us-east-1".into(),
         concurrency_limit: 1_000,
-        code_storage_bytes: 1_000,
+        code_storage_bytes,
         sandbox: Default::default(),
-    };
-    assert_eq!(state.apply(1, &command).0, Reply::Done);
+    }
+}
+
+pub(super) fn configured() -> State {
+    let mut state = State::default();
+    assert_eq!(state.apply(1, &configure(1_000)).0, Reply::Done);
     state
 }
 
@@ -159,14 +162,8 @@ pub(super) fn error(outcome: ApplyOutcome) -> (ErrorCode, String) {
 /// Returns a sequence of commands that creates one of each kind of item in the state, for the
 /// golden file.
 pub(crate) fn history() -> Vec<Command> {
-    let configure = Command::Configure {
-        region: "us-east-1".into(),
-        concurrency_limit: 1_000,
-        code_storage_bytes: 1_000,
-        sandbox: Default::default(),
-    };
     vec![
-        configure,
+        configure(1_000),
         create("f"),
         settle("f", 2, SettleOutcome::Successful),
         update_code("f", None),

@@ -193,12 +193,7 @@ fn a_version_published_with_a_change_gets_the_state_of_it() {
 #[test]
 fn code_that_is_published_as_it_is_set_counts_twice() {
     let mut log = TestState::new();
-    let storage = |code_storage_bytes| Command::Configure {
-        region: "us-east-1".into(),
-        concurrency_limit: 1_000,
-        code_storage_bytes,
-        sandbox: Default::default(),
-    };
+    let storage = super::configure;
     let publish = Command::ThenPublish {
         first: Box::new(update_code("f", None)),
         revision_id: "r-published".into(),
