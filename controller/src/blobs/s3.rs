@@ -32,7 +32,10 @@ const SINGLE_PUT_BYTES: usize = 5 * 1024 * 1024;
 pub(crate) const OWNER: &str = "hearth-owner";
 
 /// The bucket's location and credentials.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug(
+    "S3Options {{ endpoint: {endpoint:?}, region: {region:?}, bucket: {bucket:?}, prefix: {prefix:?}, .. }}"
+)]
 pub struct S3Options {
     /// The endpoint `https://host[:port]`, or `None` for AWS itself.
     pub endpoint: Option<String>,
@@ -47,17 +50,6 @@ pub struct S3Options {
     pub secret_access_key: Option<String>,
     /// Whether plain HTTP is allowed. Default false.
     pub allow_http: bool,
-}
-
-impl std::fmt::Debug for S3Options {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("S3Options")
-            .field("endpoint", &self.endpoint)
-            .field("region", &self.region)
-            .field("bucket", &self.bucket)
-            .field("prefix", &self.prefix)
-            .finish_non_exhaustive()
-    }
 }
 
 /// Blobs in an object store under `<prefix>/ab/cdef…`.

@@ -1,7 +1,5 @@
 //! Signs requests to other services, test requests, operator commands and presigned URLs.
 
-use std::fmt;
-
 use http::header::{AUTHORIZATION, HOST, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::uri::PathAndQuery;
@@ -16,24 +14,16 @@ const DATE: HeaderName = HeaderName::from_static("x-amz-date");
 const SECURITY_TOKEN: HeaderName = HeaderName::from_static("x-amz-security-token");
 
 /// The credentials of a signer, and the scope of the signature.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, derive_more::Debug)]
+#[debug(
+    "Signer {{ access_key_id: {access_key_id:?}, region: {region:?}, service: {service:?}, .. }}"
+)]
 pub struct Signer<'a> {
     pub access_key_id: &'a str,
     pub secret: &'a SecretKey,
     pub session_token: Option<&'a str>,
     pub region: &'a str,
     pub service: &'a str,
-}
-
-impl fmt::Debug for Signer<'_> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("Signer")
-            .field("access_key_id", &self.access_key_id)
-            .field("region", &self.region)
-            .field("service", &self.service)
-            .finish_non_exhaustive()
-    }
 }
 
 /// The reason why a request could not be signed: a value is not valid in the header or URL where it

@@ -34,7 +34,6 @@ mod validity;
 mod verify;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -94,16 +93,10 @@ pub enum TlsError {
 
 /// A handle to a node's TLS credentials and settings, or to none if TLS is off. Clones share the
 /// same state.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("Tls {{ name: {:?} }}", self.inner.as_ref().map(|inner| &inner.name))]
 pub struct Tls {
     inner: Option<Arc<TlsInner>>,
-}
-
-impl fmt::Debug for Tls {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = self.inner.as_ref().map(|inner| &inner.name);
-        f.debug_struct("Tls").field("name", &name).finish()
-    }
 }
 
 /// The state that all connections of a node share.
