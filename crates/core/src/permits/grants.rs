@@ -531,18 +531,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::permits::tests::pool;
 
     const WORKER: NodeId = NodeId(1);
     const OTHER: NodeId = NodeId(2);
     const INCARNATION: Incarnation = Incarnation(1);
-
-    fn pool(name: &str) -> PoolKey {
-        PoolKey {
-            account: "123456789012".parse().unwrap(),
-            function: name.parse().ok(),
-            provisioned: None,
-        }
-    }
 
     fn at(index: u64) -> GrantSequence {
         GrantSequence(index)

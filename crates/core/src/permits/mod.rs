@@ -186,6 +186,15 @@ impl PermitTiming {
 mod tests {
     use super::*;
 
+    /// Returns the on-demand pool of a function, or the account's pool if `name` is empty.
+    pub(super) fn pool(name: &str) -> PoolKey {
+        PoolKey {
+            account: "123456789012".parse().unwrap(),
+            function: name.parse().ok(),
+            provisioned: None,
+        }
+    }
+
     #[test]
     fn leader_waits_longer_than_a_worker_with_a_clock_four_percent_off() {
         let timing = PermitTiming::default();

@@ -250,20 +250,13 @@ mod tests {
 
     use super::*;
     use crate::ids::GrantSequence;
+    use crate::permits::tests::pool;
 
     const INCARNATION: Incarnation = Incarnation(1);
 
-    fn pool() -> PoolKey {
-        PoolKey {
-            account: "123456789012".parse().unwrap(),
-            function: "f".parse().ok(),
-            provisioned: None,
-        }
-    }
-
     fn table(limit: u32, shares: &[(u64, u32)]) -> GrantTable {
         let mut table = GrantTable::default();
-        table.set_limit(&pool(), limit, GrantSequence(1));
+        table.set_limit(&pool("f"), limit, GrantSequence(1));
         for id in 1..=9 {
             let registered = table.register_worker(NodeId(id), INCARNATION, GrantSequence(1));
             registered.unwrap();
@@ -278,7 +271,7 @@ mod tests {
     fn grow(id: u64, n: u32) -> GrantChange {
         GrantChange::Grow {
             worker: NodeId(id),
-            pool: pool(),
+            pool: pool("f"),
             n,
             incarnation: INCARNATION,
         }
@@ -304,7 +297,7 @@ mod tests {
 
     fn plan(table: &GrantTable, count: u32, candidates: &[Candidate]) -> GrowPlan {
         let need = CapacityNeed {
-            pool: pool(),
+            pool: pool("f"),
             count,
             outside: BTreeSet::new(),
             preferred: Vec::new(),
@@ -441,7 +434,7 @@ mod tests {
             for change in &changes {
                 table.apply(change, GrantSequence(2)).unwrap();
             }
-            let shares: Vec<u32> = table.shares(&pool()).map(|(_, g)| g.n).collect();
+            let shares: Vec<u32> = table.shares(&pool("f")).map(|(_, g)| g.n).collect();
             let found = (shares.len(), shares.iter().max().copied());
             assert_eq!(
                 found,
@@ -484,20 +477,20 @@ mod tests {
             let mut table = table(limit, &[]);
             let mut candidates = Vec::new();
             for (id, (load, desired)) in (1_u64..).zip(&workers) {
-                let n = (*desired).min(table.free(&pool()));
+                let n = (*desired).min(table.free(&pool("f")));
                 table.apply(&grow(id, n), GrantSequence(2)).unwrap();
                 candidates.push(candidate(id, *load, 0));
             }
-            let free = table.free(&pool());
+            let free = table.free(&pool("f"));
             match plan(&table, count, &candidates) {
                 GrowPlan::Commit(changes) => {
                     for change in &changes {
                         prop_assert!(table.apply(change, GrantSequence(3)).is_ok(), "{change:?}");
                     }
-                    prop_assert!(table.free(&pool()) < free);
-                    prop_assert!(table.free(&pool()) <= free.saturating_sub(count), "one round for all");
+                    prop_assert!(table.free(&pool("f")) < free);
+                    prop_assert!(table.free(&pool("f")) <= free.saturating_sub(count), "one round for all");
                     if limit > 1 && candidates.len() > 1 && free == limit {
-                        prop_assert!(table.shares(&pool()).count() > 1, "spread over two");
+                        prop_assert!(table.shares(&pool("f")).count() > 1, "spread over two");
                     }
                 }
                 GrowPlan::Throttle => prop_assert_eq!(free, 0),
@@ -544,7 +537,7 @@ mod tests {
             candidate(4, 5, 0),
         ];
         let need = |outside: &[u64]| CapacityNeed {
-            pool: pool(),
+            pool: pool("f"),
             count: 1,
             outside: outside.iter().map(|id| NodeId(*id)).collect(),
             preferred: Vec::new(),
@@ -559,7 +552,7 @@ mod tests {
 
     fn preferring(preferred: &[u64], count: u32) -> CapacityNeed {
         CapacityNeed {
-            pool: pool(),
+            pool: pool("f"),
             count,
             outside: BTreeSet::new(),
             preferred: preferred.iter().copied().map(NodeId).collect(),
@@ -585,7 +578,7 @@ mod tests {
 
     #[test]
     fn spare_permits_of_an_account_move_to_a_preferred_worker_without_any() {
-        let pool = PoolKey::unreserved(&pool().account);
+        let pool = PoolKey::unreserved(&pool("f").account);
         let mut table = table(0, &[]);
         table.set_limit(&pool, 10, GrantSequence(2));
         let all = GrantChange::Grow {

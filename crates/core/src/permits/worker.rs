@@ -450,17 +450,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::permits::tests::pool;
 
     const TTL_MS: u64 = 1_000;
     const INCARNATION: Incarnation = Incarnation(5);
-
-    fn pool(name: &str) -> PoolKey {
-        PoolKey {
-            account: "123456789012".parse().unwrap(),
-            function: name.parse().ok(),
-            provisioned: None,
-        }
-    }
 
     fn ms(at: u64) -> MonotonicMs {
         MonotonicMs(at)

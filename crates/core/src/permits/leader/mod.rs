@@ -573,6 +573,7 @@ mod tests {
 
     use super::*;
     use crate::permits::WorkerPermits;
+    use crate::permits::tests::pool;
 
     const TIMING: PermitTiming = PermitTiming {
         worker_ttl_ms: 10_000,
@@ -583,14 +584,6 @@ mod tests {
     const TIMEOUT_MS: u64 = 3_000;
     const INCARNATION: Incarnation = Incarnation(1);
 
-    fn pool() -> PoolKey {
-        PoolKey {
-            account: "123456789012".parse().unwrap(),
-            function: "f".parse().ok(),
-            provisioned: None,
-        }
-    }
-
     fn ms(at: u64) -> MonotonicMs {
         MonotonicMs(at)
     }
@@ -599,7 +592,7 @@ mod tests {
     /// and a leader that was elected at time 0.
     fn setup() -> (GrantTable, LeaderPermits) {
         let mut table = GrantTable::default();
-        table.set_limit(&pool(), 8, GrantSequence(1));
+        table.set_limit(&pool("f"), 8, GrantSequence(1));
         for id in [1, 2] {
             table
                 .register_worker(NodeId(id), INCARNATION, GrantSequence(2))
@@ -613,7 +606,7 @@ mod tests {
     fn grow(n: u32) -> GrantChange {
         GrantChange::Grow {
             worker: NodeId(1),
-            pool: pool(),
+            pool: pool("f"),
             n,
             incarnation: INCARNATION,
         }
@@ -625,7 +618,7 @@ mod tests {
             incarnation: INCARNATION,
             session,
             sent_at: ms(session),
-            pools: report.map(|r| (pool(), r)).into_iter().collect(),
+            pools: report.map(|r| (pool("f"), r)).into_iter().collect(),
         }
     }
 
@@ -655,7 +648,7 @@ mod tests {
         let changes = leader.plan_reclaims(&table, ms(2 * wait - 1), |_| TIMEOUT_MS);
         let expected = GrantChange::Reclaim {
             worker: NodeId(1),
-            pool: pool(),
+            pool: pool("f"),
             base: GrantSequence(10),
         };
         assert_eq!(changes, [expected]);
@@ -675,7 +668,7 @@ mod tests {
         leader.on_renewal(&table, renewal(1, 2, None), now);
         let outcome = |sequence| GrantOutcome {
             worker: NodeId(1),
-            pool: pool(),
+            pool: pool("f"),
             n: 4,
             sequence: GrantSequence(sequence),
             incarnation: INCARNATION,
@@ -721,7 +714,11 @@ mod tests {
                 ..renewal(1, 1, response)
             };
             leader.on_renewal(&table, renewal, ms(9));
-            assert_eq!(leader.report(NodeId(1), &pool()), known, "sent {sent_at}");
+            assert_eq!(
+                leader.report(NodeId(1), &pool("f")),
+                known,
+                "sent {sent_at}"
+            );
         }
     }
 
@@ -750,7 +747,7 @@ mod tests {
         let (table, mut leader) = setup();
         leader.on_renewal(&table, renewal(2, 1, report(3, 0, 7)), ms(1));
         let grant = Grant {
-            pool: pool(),
+            pool: pool("f"),
             n: 0,
             sequence: table.last_sequence(),
             incarnation: INCARNATION,
@@ -793,7 +790,7 @@ mod tests {
     #[test]
     fn a_new_leader_lowers_a_share_above_the_limit_at_once() {
         let (mut table, mut leader) = setup();
-        table.set_limit(&pool(), 2, GrantSequence(11));
+        table.set_limit(&pool("f"), 2, GrantSequence(11));
         // The worker's ceiling expired along with its session with the previous leader.
         leader.on_renewal(&table, renewal(1, 2, report(0, 0, 10)), ms(1));
         assert_eq!(leader.plan_repairs(&table, ms(2)), []);
@@ -828,7 +825,7 @@ mod tests {
 
     fn one_permit() -> CapacityNeed {
         CapacityNeed {
-            pool: pool(),
+            pool: pool("f"),
             count: 1,
             outside: BTreeSet::new(),
             preferred: Vec::new(),
@@ -852,7 +849,7 @@ mod tests {
     #[test]
     fn idle_permit_moves_to_where_it_is_needed() {
         let (mut table, mut leader) = setup();
-        table.set_limit(&pool(), 4, GrantSequence(11));
+        table.set_limit(&pool("f"), 4, GrantSequence(11));
         leader.on_renewal(&table, renewal(1, 1, report(4, 1, 10)), ms(1));
         leader.on_renewal(&table, renewal(2, 1, None), ms(1));
         let (need, candidates) = (one_permit(), only_second_has_capacity());
@@ -861,7 +858,7 @@ mod tests {
 
         let mut worker = WorkerPermits::new(NodeId(1), INCARNATION, 10_000, ms(0));
         let grant = |n, sequence| Grant {
-            pool: pool(),
+            pool: pool("f"),
             n,
             sequence: GrantSequence(sequence),
             incarnation: INCARNATION,
@@ -891,7 +888,7 @@ mod tests {
     #[test]
     fn an_idle_permit_moves_right_after_its_grant_and_is_asked_for_once() {
         let (mut table, mut leader) = setup();
-        table.set_limit(&pool(), 4, GrantSequence(11));
+        table.set_limit(&pool("f"), 4, GrantSequence(11));
         leader.on_renewal(&table, renewal(1, 1, report(4, 1, 12)), ms(1));
         leader.on_renewal(&table, renewal(2, 1, None), ms(1));
         let granted = table.apply(&grow(4), GrantSequence(12)).unwrap();
@@ -913,12 +910,12 @@ mod tests {
         let (mut table, mut leader) = setup();
         let shrink = |n, base| GrantChange::Shrink {
             worker: NodeId(1),
-            pool: pool(),
+            pool: pool("f"),
             n,
             base: GrantSequence(base),
         };
         table.apply(&shrink(1, 10), GrantSequence(11)).unwrap();
-        table.set_limit(&pool(), 1, GrantSequence(12));
+        table.set_limit(&pool("f"), 1, GrantSequence(12));
         leader.on_renewal(&table, renewal(1, 1, report(1, 0, 11)), ms(1));
         leader.on_renewal(&table, renewal(2, 1, None), ms(1));
         let plan = |leader: &mut LeaderPermits, table: &GrantTable, usable, exhausted: &[u64]| {
@@ -931,7 +928,7 @@ mod tests {
                 has_free_memory: true,
             });
             let need = CapacityNeed {
-                pool: pool(),
+                pool: pool("f"),
                 count: 1,
                 outside: BTreeSet::new(),
                 preferred: vec![NodeId(usable)],
@@ -967,9 +964,9 @@ mod tests {
         for id in [1, 2] {
             leader.on_renewal(&table, renewal(id, 1, None), ms(1));
         }
-        table.set_limit(&pool(), 2, GrantSequence(11));
+        table.set_limit(&pool("f"), 2, GrantSequence(11));
         assert_eq!(leader.plan_urgent_shrinks(&table, ms(2)), []);
-        assert!(leader.on_limit_changed(&table, &pool()));
+        assert!(leader.on_limit_changed(&table, &pool("f")));
         assert_eq!(leader.plan_urgent_shrinks(&table, ms(2)).len(), 1);
         assert_eq!(leader.plan_urgent_shrinks(&table, ms(2_000)), []);
         assert_eq!(leader.plan_shrinks(&table, ms(2_000)).len(), 1);
@@ -1002,7 +999,7 @@ mod tests {
     fn many_pools() -> impl Iterator<Item = PoolKey> {
         (0..300).map(|i| PoolKey {
             function: format!("f{i}").parse().ok(),
-            ..pool()
+            ..pool("f")
         })
     }
 
@@ -1058,10 +1055,10 @@ mod tests {
         let (mut table, mut leader) = setup();
         leader.on_renewal(&table, renewal(1, 1, None), ms(1));
         assert_eq!(leader.plan_repairs(&table, ms(2)).len(), 1);
-        table.remove_pool(&pool(), GrantSequence(11));
+        table.remove_pool(&pool("f"), GrantSequence(11));
         let reclaim = GrantChange::Reclaim {
             worker: NodeId(1),
-            pool: pool(),
+            pool: pool("f"),
             base: GrantSequence(10),
         };
         table.apply(&reclaim, GrantSequence(12)).unwrap();
@@ -1100,14 +1097,14 @@ mod tests {
         }
         let mut permits = Vec::new();
         for _ in 0..5 {
-            match worker.try_acquire(&pool(), ms(2)) {
+            match worker.try_acquire(&pool("f"), ms(2)) {
                 crate::permits::AcquireResult::Permit(permit) => permits.push(permit),
                 other => panic!("{other:?}"),
             }
         }
-        table.set_limit(&pool(), 2, GrantSequence(12));
+        table.set_limit(&pool("f"), 2, GrantSequence(12));
         assert!(
-            leader.on_limit_changed(&table, &pool()),
+            leader.on_limit_changed(&table, &pool("f")),
             "nothing to wait for"
         );
         let mut actions = leader.plan_shrinks(&table, ms(3));
@@ -1116,10 +1113,10 @@ mod tests {
                 break;
             };
             let response = worker.on_shrink(&shrink, ms(3)).unwrap();
-            let rejected = worker.try_acquire(&pool(), ms(3));
+            let rejected = worker.try_acquire(&pool("f"), ms(3));
             assert_eq!(rejected, crate::permits::AcquireResult::NoPermit);
             if let Some(permit) = permits.pop() {
-                worker.release(&pool(), permit);
+                worker.release(&pool("f"), permit);
             }
             let Some(change) = leader.on_shrink_response(&table, &response) else {
                 break;
@@ -1127,8 +1124,8 @@ mod tests {
             let outcome = table.apply(&change, GrantSequence(sequence)).unwrap();
             actions = leader.on_committed(&[outcome], ms(3));
         }
-        assert!(worker.report(&pool(), ms(4)).ceiling <= 2);
-        let granted = table.granted(NodeId(1), &pool()).unwrap().n;
+        assert!(worker.report(&pool("f"), ms(4)).ceiling <= 2);
+        let granted = table.granted(NodeId(1), &pool("f")).unwrap().n;
         assert!(granted < 5, "{granted} committed");
     }
 
@@ -1141,7 +1138,7 @@ mod tests {
                 .unwrap();
             let grow = GrantChange::Grow {
                 worker,
-                pool: pool(),
+                pool: pool("f"),
                 n: 1,
                 incarnation: INCARNATION,
             };
@@ -1166,7 +1163,7 @@ mod tests {
             panic!("{actions:?}");
         };
         let weight = |id: &NodeId| {
-            crate::rendezvous::WorkerRanking::new(&pool().account, &pool().function.unwrap())
+            crate::rendezvous::WorkerRanking::new(&pool("f").account, &pool("f").function.unwrap())
                 .weight(*id)
         };
         assert_eq!(
