@@ -17,7 +17,7 @@ const FILES_MAX: usize = 16;
 impl CodeStore {
     /// Returns the tree with this key, if it is cached.
     pub(crate) fn find(&self, digest: Digest) -> Option<Arc<CodeDir>> {
-        self.state().use_ready(digest)
+        self.state.lock().use_ready(digest)
     }
 
     /// Adds a tree without subdirectories. The paths are untrusted, and must be `/NAME`.

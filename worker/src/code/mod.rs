@@ -32,7 +32,7 @@ use hearth_node::disk::DiskBudget;
 use hearth_node::slots::Slots;
 use hearth_oci_registry::Image;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use size::TreeSize;
 use tracing::{Instrument, debug_span, warn};
 use unpack::UnpackLimits;
@@ -184,10 +184,6 @@ impl CodeStore {
         Ok(Arc::new(store))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Returns the unpacked code. Fetches it now if necessary, in the account's turn.
     pub(crate) async fn ensure(
         self: &Arc<Self>,
@@ -232,7 +228,7 @@ impl CodeStore {
         build: impl Future<Output = Result<Arc<CodeDir>, CodeError>> + Send + 'static,
     ) -> Result<Arc<CodeDir>, Arc<CodeError>> {
         let building = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             if let Some(ready) = state.use_ready(digest) {
                 state.assign(digest, account);
                 self.metrics.cache.hits.inc();
@@ -266,8 +262,8 @@ impl CodeStore {
         build: impl Future<Output = Result<Arc<CodeDir>, CodeError>>,
     ) -> Result<Arc<CodeDir>, Arc<CodeError>> {
         let result = build.await.map_err(Arc::new);
-        self.state().assign(digest, &account);
-        self.state().building.remove(&work);
+        self.state.lock().assign(digest, &account);
+        self.state.lock().building.remove(&work);
         self.shrink(0);
         result
     }
@@ -287,7 +283,7 @@ impl CodeStore {
             dir.path = dir.path.with_added_extension(number.to_string());
             fs::rename(tree, &dir.path).map_err(disk(&dir.path))?;
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some(ready) = state.use_ready(digest) {
             drop(state);
             remove_all(&self.with_removal_paths(vec![dir.path]));
@@ -344,7 +340,7 @@ impl CodeStore {
     /// Records that a tree has grown by `bytes`. That tree cannot be evicted as a result, because
     /// the caller holds a reference to it.
     pub(crate) fn on_grown(&self, code: &CodeDir, bytes: u64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         code.bytes.fetch_add(bytes, Ordering::Relaxed);
         state.bytes += bytes;
         drop(state);
@@ -356,7 +352,7 @@ impl CodeStore {
     fn shrink(&self, extra: u64) {
         let mut evicted = Vec::new();
         let available_bytes = self.disk.space().available_bytes();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let capacity_bytes = self
             .capacity_bytes
             .min(state.bytes.midpoint(available_bytes));
@@ -634,7 +630,7 @@ mod tests {
         let old = store.ensure(&blue(), &code).await.unwrap().path.clone();
         store.shrink(u64::MAX);
         assert!(old.exists());
-        assert!(store.state().ready.is_empty());
+        assert!(store.state.lock().ready.is_empty());
         let new = store.ensure(&blue(), &code).await.unwrap();
         assert_eq!(fixture.fetches(), 2);
         assert_eq!(fs::read(new.path.join("app.py")).unwrap(), [1; 1_000]);
@@ -648,12 +644,12 @@ mod tests {
         let plain = store.dir.join(code.digest.to_string());
         for _ in 0..2 {
             assert_eq!(store.ensure(&blue(), &code).await.unwrap().path, plain);
-            let evicted = store.state().evict_one().unwrap();
+            let evicted = store.state.lock().evict_one().unwrap();
             let new = store.ensure(&blue(), &code).await.unwrap().path.clone();
             assert_ne!(new, plain, "the disk still has the one before");
             remove_all(&store.with_removal_paths(vec![evicted]));
             assert!(new.exists() && !plain.exists());
-            let evicted = store.state().evict_one().unwrap();
+            let evicted = store.state.lock().evict_one().unwrap();
             remove_all(&store.with_removal_paths(vec![evicted]));
         }
         // An empty directory may be a valid cached tree, so a rename must not replace it.
@@ -679,7 +675,7 @@ mod tests {
         assert_eq!(fixture.fetches(), 0);
         assert!(found.path.join("app.py").exists());
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 2, "it and {BUILDING}");
-        assert_eq!(store.state().bytes, found.bytes.load(Ordering::SeqCst));
+        assert_eq!(store.state.lock().bytes, found.bytes.load(Ordering::SeqCst));
         assert!(store.next.load(Ordering::SeqCst) > 7);
     }
 
@@ -713,7 +709,7 @@ mod tests {
         for package in &packages {
             store.ensure(&blue(), &code_of(package)).await.unwrap();
         }
-        assert_eq!(store.state().ready.len(), 2);
+        assert_eq!(store.state.lock().ready.len(), 2);
     }
 
     #[tokio::test]

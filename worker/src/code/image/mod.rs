@@ -528,14 +528,18 @@ mod tests {
             first.root().join("proc").is_dir() && first.root().join("etc/resolv.conf").is_file()
         );
         assert_eq!(first.read_config().unwrap().entrypoint, ["a"]);
-        let bytes = store.state().bytes;
+        let bytes = store.state.lock().bytes;
         assert!(
             (1_000_305..1_200_000).contains(&bytes),
             "{bytes} bytes: each file counts once"
         );
         drop((first, second, store));
         let (store, registry) = fixture.open(1 << 22);
-        assert_eq!(store.state().bytes, bytes, "a restart counts as before");
+        assert_eq!(
+            store.state.lock().bytes,
+            bytes,
+            "a restart counts as before"
+        );
         ensure(&store, &a).await.unwrap();
         assert_eq!(registry.fetches.load(Ordering::SeqCst), 0);
         drop(store);
@@ -578,7 +582,7 @@ mod tests {
         );
         let inode = |image: ImageDir| fs::metadata(image.root().join("base")).unwrap().ino();
         assert_eq!(inode(a.unwrap()), inode(b.unwrap()), "the first stays");
-        let bytes = store.state().bytes;
+        let bytes = store.state.lock().bytes;
         assert!((1_000_100..1_200_000).contains(&bytes), "{bytes} bytes");
         let building = fs::read_dir(fixture.dir.path().join("code").join(BUILDING)).unwrap();
         assert_eq!(building.count(), 0, "the second is thrown away");
@@ -675,7 +679,7 @@ mod tests {
         for code in &codes {
             ensure(&store, code).await.unwrap();
         }
-        let bytes = store.state().bytes;
+        let bytes = store.state.lock().bytes;
         assert!(bytes <= 140_000, "{bytes}");
         assert!(held.root().join("a").is_file(), "what is in use stays");
         assert_eq!(registry.fetches.load(Ordering::SeqCst), 4);

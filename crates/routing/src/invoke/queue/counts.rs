@@ -29,7 +29,7 @@ impl Invoker {
                 return;
             }
             let counts = all.entry((key.function.clone(), key.version)).or_default();
-            let state = queue.state();
+            let state = queue.state.lock();
             counts.queued += state.tickets.len();
             for row in state.rows.values() {
                 counts.idle += u64::from(row.idle());

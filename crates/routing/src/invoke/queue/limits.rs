@@ -27,7 +27,7 @@ impl VersionQueue {
         started: u64,
         now: MonotonicMs,
     ) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let row = state.row(worker);
         let others = row.started.others.on_report(started, row.started.local);
         if others > 0 {
@@ -39,7 +39,7 @@ impl VersionQueue {
     /// which no permit is free are throttled, starting from the back of the queue. `workers` are
     /// all workers that hold permits.
     pub(crate) fn throttle(&self, workers: &[Arc<Worker>], reason: &str, now: MonotonicMs) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let pools = Arc::clone(&state.settings.pools);
         let allowed = workers.iter().filter(|worker| state.settings.allow(worker));
         let free: u32 = allowed.map(|w| w.tables.permits_free(&pools)).sum();

@@ -20,7 +20,7 @@ use hearth_core::limits::{MEMORY_DEFAULT_MIB, QUEUE_PER_FUNCTION};
 use hearth_core::provider::WorkerPlacement;
 use hearth_core::rendezvous::WorkerRanking;
 use hearth_core::versions::Pools;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 pub(crate) use self::row::FreeSandboxes;
@@ -205,10 +205,6 @@ impl VersionQueue {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Returns a free sandbox, or a position in the queue until `deadline`. That is the back of the
     /// queue, or the front for an invocation that has waited before.
     pub(crate) fn acquire(
@@ -219,7 +215,7 @@ impl VersionQueue {
         now: MonotonicMs,
         draws: [u64; 2],
     ) -> AcquireResult {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !Arc::ptr_eq(&state.settings.pools, &settings.pools) {
             state.settings = settings.clone();
         }
@@ -270,13 +266,13 @@ impl VersionQueue {
         now: MonotonicMs,
         draws: [u64; 2],
     ) -> Option<SandboxSlot> {
-        let picked = self.state().reserve_best(tried, false, now, draws)?;
+        let picked = self.state.lock().reserve_best(tried, false, now, draws)?;
         Some(picked.promise(self))
     }
 
     /// Removes a waiting invocation after its caller has left.
     pub(crate) fn leave(&self, ticket: Ticket) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.tickets.cancel(ticket);
         state.waiters.remove(&ticket);
     }
@@ -290,7 +286,7 @@ impl VersionQueue {
         starting_and_busy: [u32; 2],
         now: MonotonicMs,
     ) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.row(worker).on_report(free, starting_and_busy);
         state.serve(self, now);
         drop(state);
@@ -305,7 +301,7 @@ impl VersionQueue {
         free: FreeSandboxes,
         now: MonotonicMs,
     ) {
-        self.state().on_completed(self, worker, free, now);
+        self.state.lock().on_completed(self, worker, free, now);
     }
 
     /// Records that an invocation ran and responded, and how many sandboxes are free on the worker
@@ -317,7 +313,7 @@ impl VersionQueue {
         run_us: u64,
         now: MonotonicMs,
     ) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.traffic.burst.on_response(run_us, now);
         state.traffic.ended.on_served(now);
         state.estimator(now).on_completion();
@@ -327,7 +323,7 @@ impl VersionQueue {
     /// Records that the worker has no sandbox of the version any more. Invocations already sent to
     /// that worker remain counted.
     pub(crate) fn on_no_sandboxes(&self, worker: &Arc<Worker>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let row = state.row(worker);
         (row.reported, row.starting, row.busy, row.shown) = (0, 0, 0, 0);
         drop(state);
@@ -336,7 +332,7 @@ impl VersionQueue {
 
     /// Releases the reservation of a sandbox that was not used.
     pub(crate) fn release_reservation(&self, stream: u64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some(row) = state.rows.values_mut().find(|row| row.stream == stream) {
             row.sent = row.sent.saturating_sub(1);
             row.busy = row.busy.saturating_sub(1);
@@ -353,7 +349,7 @@ impl VersionQueue {
         why: StartRejection,
         now: MonotonicMs,
     ) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let is_doubtful = why == StartRejection::UnknownVersion && state.is_refresh_due(now);
         let row = state.row(worker);
         let not_started = row.forget_requested_starts();
@@ -376,7 +372,7 @@ impl VersionQueue {
         charge_mib: u32,
         is_cpu_bound: bool,
     ) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let row = state.row(worker);
         row.feedback.charge_mib = (charge_mib > 0).then_some(charge_mib);
         row.feedback.is_cpu_bound = is_cpu_bound;
@@ -384,12 +380,12 @@ impl VersionQueue {
 
     /// Records that none of the preferred workers got a permit, so that starts use other workers.
     pub(crate) fn on_preference_denied(&self, now: MonotonicMs) {
-        self.state().permit_wait.on_denied(now);
+        self.state.lock().permit_wait.on_denied(now);
     }
 
     /// Returns what determines the workers that this queue considers.
     pub(super) fn candidate_query(&self, now: MonotonicMs) -> CandidateQuery {
-        let state = self.state();
+        let state = self.state.lock();
         let rejected = state.rows.values().filter(|row| row.has_rejected(now));
         CandidateQuery {
             ranking: state.ranking,
@@ -401,7 +397,7 @@ impl VersionQueue {
 
     /// Removes the state of a lost worker.
     pub(crate) fn forget(&self, worker: NodeId) {
-        self.state().rows.remove(&worker);
+        self.state.lock().rows.remove(&worker);
         self.changed.notify_one();
     }
 
@@ -415,7 +411,7 @@ impl VersionQueue {
         nearby: &[Arc<Worker>],
         now: MonotonicMs,
     ) -> Option<QueuePlan> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let lacking = state.lacking(workers, now);
         for ticket in state.tickets.expire(now) {
             let late = lacking.clone().map(InvokeError::NoProvider);
@@ -448,7 +444,7 @@ impl VersionQueue {
 
     /// Returns those of the workers on which the version may run.
     pub(crate) fn allowed(&self, workers: Arc<Vec<Arc<Worker>>>) -> Arc<Vec<Arc<Worker>>> {
-        let settings = self.state().settings.clone();
+        let settings = self.state.lock().settings.clone();
         if workers.iter().all(|worker| settings.allow(worker)) {
             return workers;
         }
@@ -458,17 +454,17 @@ impl VersionQueue {
 
     /// Returns the pools that the version's invocations draw from.
     pub(crate) fn pools(&self) -> Arc<Pools> {
-        Arc::clone(&self.state().settings.pools)
+        Arc::clone(&self.state.lock().settings.pools)
     }
 
     /// Rejects all waiting invocations.
     pub(crate) fn reject_all(&self, error: impl Fn() -> InvokeError) {
-        self.state().reject_all(error);
+        self.state.lock().reject_all(error);
     }
 
     /// Whether the queue holds no state that is still needed, so that it can be dropped.
     pub(crate) fn is_unused(&self, now: MonotonicMs) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         let mut rows = state.rows.values();
         state.tickets.is_empty() && !state.has_task && rows.all(|row| row.is_unused(now))
     }
@@ -480,12 +476,12 @@ impl VersionQueue {
 
     /// Whether a task is managing the queue.
     pub(crate) fn has_task(&self) -> bool {
-        self.state().has_task
+        self.state.lock().has_task
     }
 
     /// Returns the number of waiting invocations.
     pub(crate) fn waiting(&self) -> usize {
-        self.state().tickets.len()
+        self.state.lock().tickets.len()
     }
 }
 

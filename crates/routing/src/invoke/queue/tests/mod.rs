@@ -318,7 +318,7 @@ fn the_counts_of_a_lost_link_do_not_hide_sandboxes_on_the_next() {
     a.tables.set_connected(false, NOW);
     a.tables.set_connected(true, NOW);
     queue.on_report(&a, free(1, 0), [0, 0], NOW);
-    assert_eq!(queue.state().rows[&a.id].idle(), 1);
+    assert_eq!(queue.state.lock().rows[&a.id].idle(), 1);
 }
 
 /// The gateway's permit counts may be out of date. So a free sandbox is tried once even if no
@@ -492,7 +492,7 @@ fn sandboxes_between_two_invocations_are_no_room_for_more_of_the_same() {
     queue.on_report(&a, free(2, 0), [0, 0], NOW);
     assert_eq!(queue.waiting(), 1);
     let evictable_mib = || {
-        let candidate = queue.state().rows[&a.id].start_candidate(&settings(), NOW);
+        let candidate = queue.state.lock().rows[&a.id].start_candidate(&settings(), NOW);
         candidate.capacity.idle_memory_mib
     };
     assert_eq!(evictable_mib(), 0);
@@ -525,14 +525,14 @@ fn rows_that_say_nothing_are_dropped_and_those_with_sandboxes_stay() {
     let many: Vec<_> = (1..=200).map(|id| worker(id, 0, 8_192)).collect();
     let (ticket, _receiver) = wait(&queue);
     queue.plan(&many, &many[..80], NOW).unwrap();
-    assert_eq!(queue.state().rows.len(), 80);
+    assert_eq!(queue.state.lock().rows.len(), 80);
     queue.plan(&many, &many[80..], NOW).unwrap();
-    assert_eq!(queue.state().rows.len(), 0, "beyond what is kept");
+    assert_eq!(queue.state.lock().rows.len(), 0, "beyond what is kept");
     queue.on_report(&many[7], free(0, 0), [1, 0], NOW);
     queue.on_start_rejected(&many[8], StartRejection::NoMemory, NOW);
     queue.plan(&many, &many[..80], NOW).unwrap();
     queue.leave(ticket);
     assert!(queue.plan(&many, &many[..80], NOW).is_none());
-    let left: Vec<u64> = queue.state().rows.keys().map(|id| id.0).collect();
+    let left: Vec<u64> = queue.state.lock().rows.keys().map(|id| id.0).collect();
     assert_eq!(left, [8, 9]);
 }

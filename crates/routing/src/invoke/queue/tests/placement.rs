@@ -54,7 +54,7 @@ fn the_only_permit_follows_a_rejection_to_a_worker_that_reports_no_memory() {
         (need.preferred, need.ejected),
         (vec![NodeId(2)], vec![NodeId(1)])
     );
-    assert_eq!(queue.state().saturated, None);
+    assert_eq!(queue.state.lock().saturated, None);
     workers[1].tables.on_granted(&settings().pools.on_demand);
     assert_eq!(starts(&queue, &workers, NOW.plus(1_000)), [2]);
 }
@@ -71,13 +71,13 @@ fn a_queue_stays_saturated_until_a_worker_accepts_a_retry() {
             queue.on_start_rejected(&plan.starts[0].0, StartRejection::NoMemory, now);
         }
         assert!(starts(&queue, &workers, now).is_empty());
-        assert_eq!(queue.state().saturated, Some(NOW));
+        assert_eq!(queue.state.lock().saturated, Some(NOW));
         now = now.plus(NO_MEMORY_PAUSE_MS);
     }
     assert_eq!(starts(&queue, &workers, now), [2]);
     queue.on_report(&workers[1], free(0, 0), [1, 0], now);
     queue.plan(&workers, &workers, now);
-    assert_eq!(queue.state().saturated, None);
+    assert_eq!(queue.state.lock().saturated, None);
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn a_call_waits_for_overloaded_workers_and_blames_no_memory() {
         queue.on_start_rejected(&plan.starts[0].0, StartRejection::Unavailable, NOW);
     }
     assert!(starts(&queue, &workers, NOW).is_empty());
-    assert_eq!((queue.waiting(), queue.state().saturated), (1, None));
+    assert_eq!((queue.waiting(), queue.state.lock().saturated), (1, None));
     let later = NOW.plus(NO_MEMORY_PAUSE_MS);
     assert_eq!(starts(&queue, &workers, later).len(), 1);
 }

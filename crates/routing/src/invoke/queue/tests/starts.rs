@@ -20,7 +20,7 @@ fn a_start_that_a_report_shows_is_not_awaited_any_more() {
     let _first = wait(&queue);
     assert_eq!(queue.plan(&workers, &workers, NOW).unwrap().starts[0].1, 1);
     queue.on_report(&a, free(0, 1), [1, 1], NOW);
-    assert_eq!(queue.state().rows[&a.id].sandboxes(), 2);
+    assert_eq!(queue.state.lock().rows[&a.id].sandboxes(), 2);
     let _second = wait(&queue);
     assert_eq!(queue.plan(&workers, &workers, NOW).unwrap().starts[0].1, 1);
 }
@@ -32,7 +32,7 @@ fn a_sandbox_that_an_invoke_is_on_its_way_to_counts_once() {
     queue.on_report(&a, free(2, 0), [0, 0], NOW);
     let slot = queue.acquire(&settings(), Arrival::default(), LATER, NOW, [0, 0]);
     let counts = || {
-        let state = queue.state();
+        let state = queue.state.lock();
         let row = &state.rows[&a.id];
         (row.idle(), row.busy, row.sandboxes())
     };
