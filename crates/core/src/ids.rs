@@ -288,26 +288,22 @@ impl Digest {
 }
 
 /// A version of a function: the mutable one, or a published, immutable one.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Serialize,
-    Deserialize,
-    derive_more::Display,
-)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Version {
     /// The mutable version, `$LATEST`.
-    #[display("$LATEST")]
     Latest,
     /// A published version, from 1.
     Number(u64),
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Latest => f.write_str("$LATEST"),
+            Self::Number(n) => write!(f, "{n}"),
+        }
+    }
 }
 
 impl TryFrom<String> for Version {
