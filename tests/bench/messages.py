@@ -57,7 +57,7 @@ def events():
 
 def queue_round(endpoint, keys, connections):
     """Sends to new queues for two seconds. Then receives up to 2,000 of the messages, and then deletes them."""
-    sign = lambda name, **input: servers.operation(endpoint, keys, "sqs", name)(input)
+    sign = lambda name, **input: servers.sqs_operation(endpoint, keys, name)(input)
     call = lambda name, **input: json.loads(measure.answer(sign(name, **input)) or "{}")
     urls = [call("CreateQueue", QueueName=f"bench-{time.time_ns()}")["QueueUrl"] for _ in range(TARGETS)]
     sends = [sign("SendMessage", QueueUrl=url, MessageBody="x" * BYTES) for url in urls]

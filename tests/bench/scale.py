@@ -29,8 +29,6 @@ from support.metrics import metric, series
 CHART = ROOT / "target" / "scale.svg"
 SANDBOXES = int(os.environ.get("SANDBOXES", 150))
 SPIKE_MIB = int(os.environ.get("MEMORY", 1024))
-# All times of G are multiplied by this, for an emulated machine.
-SLOWDOWN = int(os.environ.get("SLOWDOWN", 1))
 # With the interpreter, this function uses about 20 MB.
 SLEEP = """import os, time
 memory, count = os.urandom(12 << 20), 0
@@ -153,7 +151,7 @@ def idle_connections(cluster):
 
 def completed_events(sqs, queue):
     """Counts the distinct events in a destination. It waits long enough for both retries after a function error."""
-    seen, deadline = set(), time.monotonic() + 200 * SLOWDOWN
+    seen, deadline = set(), time.monotonic() + 200
     while len(seen) < SANDBOXES and time.monotonic() < deadline:
         response = sqs.receive_message(QueueUrl=queue, MaxNumberOfMessages=10, WaitTimeSeconds=1, VisibilityTimeout=600)
         seen |= {json.loads(message["Body"])["requestPayload"]["id"] for message in response.get("Messages", [])}
@@ -170,8 +168,8 @@ def memory_spike(cluster):
     cluster.client().put_function_event_invoke_config(FunctionName="spike", DestinationConfig=destinations)
     for _ in range(5):
         target.call(begin=time.time() + 0.3, end=0)
-    begin = time.time() + 15 * SLOWDOWN
-    times = {"begin": begin, "end": begin + 20 * SLOWDOWN}
+    begin = time.time() + 15
+    times = {"begin": begin, "end": begin + 20}
     send_events(cluster, "spike", ({"id": number, **times} for number in range(SANDBOXES)))
     time.sleep(max(begin - 0.5 - time.time(), 0))
     running = worker_total(cluster, "invocations_in_flight")
@@ -179,7 +177,7 @@ def memory_spike(cluster):
     with ThreadPoolExecutor(1) as pool:
         counting, calls = pool.submit(completed_events, sqs, queue), []
         while not counting.done():
-            calls += send(reserved.calls([1], ms=0), 12 * SLOWDOWN)
+            calls += send(reserved.calls([1], ms=0), 12)
     completed, exited = counting.result(), sum(not alive(pid) for pid in pids)
     [worker] = cluster.nodes("worker")
     terminated = sum(series(worker, "hearth_invocations_total", outcome="MemoryPressure"))
@@ -236,7 +234,7 @@ def rows():
             f"G. {SANDBOXES} sandboxes suddenly use {SPIKE_MIB:,} MB each",
             "no node exits, all reserved calls succeed, all events complete",
             memory_spike,
-            deadline_seconds=300 * SLOWDOWN,
+            deadline_seconds=300,
         ),
     ]
 

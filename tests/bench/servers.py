@@ -83,8 +83,6 @@ http {
 """
 # The memory of a function with one CPU, in MB. So the function's CPU quota is not what is measured.
 ONE_CPU_MIB = 1_769
-# The prefixes of operations and the protocol versions of the services with a JSON protocol.
-JSON_SERVICES = {"sqs": ("AmazonSQS", "1.0"), "events": ("AWSEvents", "1.1")}
 
 
 @dataclasses.dataclass(eq=False)
@@ -118,32 +116,15 @@ def invocation(endpoint, function, keys=("test", "test"), route="/2015-03-31/fun
     return lambda body: signed(endpoint, keys, "lambda", route.format(function), headers, body)
 
 
-def operation(endpoint, keys, service, name):
+def sqs_operation(endpoint, keys, name):
     """Returns the function that makes a request from the input of an operation."""
-    prefix, version = JSON_SERVICES[service]
-    headers = {"Content-Type": f"application/x-amz-json-{version}", "X-Amz-Target": f"{prefix}.{name}"}
-    return lambda input: signed(endpoint, keys, service, "/", headers, json.dumps(input).encode())
+    headers = {"Content-Type": "application/x-amz-json-1.0", "X-Amz-Target": f"AmazonSQS.{name}"}
+    return lambda input: signed(endpoint, keys, "sqs", "/", headers, json.dumps(input).encode())
 
 
 def root_keys(cluster):
     info = cluster.info
     return info["access_key_id"], info["secret_access_key"]
-
-
-def http_api(client, name, function_arn):
-    """Creates an HTTP API that sends every request to a function, and returns its id."""
-    return client.create_api(Name=name, ProtocolType="HTTP", Target=function_arn)["ApiId"]
-
-
-def rest_api(client, name, function_arn):
-    """Creates such a REST API, with the stage `dev`, and returns its id."""
-    uri = f"arn:aws:apigateway:us-east-1:lambda:path/2015-03-31/functions/{function_arn}/invocations"
-    integration = {"type": "aws_proxy", "httpMethod": "POST", "uri": uri}
-    method = {"x-amazon-apigateway-any-method": {"x-amazon-apigateway-integration": integration, "responses": {}}}
-    document = {"swagger": "2.0", "info": {"title": name, "version": "1"}, "paths": {"/{proxy+}": method}}
-    id = client.import_rest_api(body=json.dumps(document))["id"]
-    client.create_deployment(restApiId=id, stageName="dev")
-    return id
 
 
 class Servers(contextlib.ExitStack):
