@@ -1,8 +1,8 @@
 //! Models of services: read from botocore, written into the folders of the services.
 //!
 //! A service has two generated files. `model.json` is AWS's model without its documentation, and
-//! `src/model.rs` has a type for each structure of an input or an output. Operations that Hearth
-//! does not implement are in `model.json` by name only.
+//! `src/model.rs` has a type for each structure of an input or an output that Hearth's code uses.
+//! Operations that Hearth does not implement are in `model.json` by name only.
 
 mod actions;
 mod botocore;
@@ -12,6 +12,7 @@ mod names;
 mod resource_types;
 mod source;
 mod types;
+mod usage;
 
 use std::fs;
 use std::io::Write as _;
@@ -36,7 +37,7 @@ pub(crate) fn write_all(package: Option<PathBuf>, check: bool) -> anyhow::Result
     for service in services(&root)? {
         let committed = committed(&service)?.context("a service has a model")?;
         let expected = source::implemented_operations(&committed);
-        let files = generate(&package, &version, &service, &expected)?;
+        let files = generate(&root, &package, &version, &service, &expected)?;
         if check {
             stale.extend(files.into_iter().filter(|file| !file.is_committed()));
         } else {
@@ -80,7 +81,7 @@ pub(crate) fn add(
         None => OperationNames::new(),
     };
     expected.extend(operations);
-    let files = generate(&package, &version, &service, &expected)?;
+    let files = generate(&root, &package, &version, &service, &expected)?;
     files.iter().try_for_each(GeneratedFile::write)?;
     actions_file(&root, &package)?.write()?;
     println!("{}: {} operations", service.display(), expected.len());
@@ -159,6 +160,7 @@ impl GeneratedFile {
 
 /// Returns the two files of a service: the model, then its types.
 fn generate(
+    root: &Path,
     package: &Path,
     version: &str,
     service: &Path,
@@ -183,7 +185,7 @@ fn generate(
          //! `model.json`. `Debug` hides sensitive members.\n\n",
         model.metadata.service_id
     );
-    code += &types::emit(&model)?;
+    code += &types::emit(&model, &usage::identifiers(root, name)?)?;
     code += &errors::emit(&model)?;
     Ok([
         GeneratedFile {

@@ -74,7 +74,11 @@ pub(crate) fn reachable(
             of(&operation.output, ShapeDirection::Output),
         ]
     });
-    let mut open: Vec<String> = roots.flatten().collect();
+    with_parts(model, roots.flatten().collect())
+}
+
+/// Returns the names of these shapes and of all shapes inside them.
+pub(crate) fn with_parts(model: &ModelFile, mut open: Vec<String>) -> BTreeSet<String> {
     let mut seen = BTreeSet::new();
     while let Some(name) = open.pop() {
         let Some(shape) = model.shapes.get(&name) else {

@@ -8,7 +8,7 @@ use anyhow::{Context as _, bail};
 use hearth_aws_protocol::model::source::{Member, ModelFile, Operation, Shape, ShapeReference};
 
 use super::names::{Case, field};
-use super::source::{ShapeDirection, reachable};
+use super::source::{ShapeDirection, reachable, with_parts};
 
 /// The structures, by service, whose members are generated as optional although the model marks
 /// them as required.
@@ -22,12 +22,23 @@ const OPTIONAL: [(&str, &str); 5] = [
     ("SQS", "SendMessageBatchRequestEntry"),
 ];
 
-pub(crate) fn emit(model: &ModelFile) -> anyhow::Result<String> {
-    let mut body = structures(model)?;
+/// Returns the types of the structures that are named in `identifiers`, and of their parts.
+pub(crate) fn emit(model: &ModelFile, identifiers: &BTreeSet<String>) -> anyhow::Result<String> {
+    let named = model
+        .shapes
+        .iter()
+        .filter(|(name, shape)| is_type(shape) && identifiers.contains(*name));
+    let used = with_parts(model, named.map(|(name, _)| name.clone()).collect());
+    let mut body = structures(model, &used)?;
     if has_output(&body) {
         body = body.replace("impl Output for", "impl model::Output for");
     }
     Ok(imports(&body) + &body)
+}
+
+/// Whether a shape can have a generated type.
+fn is_type(shape: &Shape) -> bool {
+    shape.kind == "structure" && !shape.exception && !shape.eventstream
 }
 
 /// Whether a structure of the model is called `Output`.
@@ -47,22 +58,30 @@ fn imports(body: &str) -> String {
             out += import;
         }
     }
-    // Do not import the trait `Output` if the model has a structure with the same name.
-    let names = if has_output(body) {
-        "self, Input"
-    } else {
-        "Input, Output"
+    out.push('\n');
+    let mut import = |path: &str, names: &[(&str, &str)]| {
+        let needed = names.iter().filter(|(word, _)| body.contains(word));
+        let needed: Vec<&str> = needed.map(|(_, name)| *name).collect();
+        if !needed.is_empty() {
+            out += &format!("use {path}::{{{}}};\n", needed.join(", "));
+        }
     };
-    out += &format!("\nuse hearth_aws_protocol::model::{{{names}}};\n");
-    let scalars = ["Blob", "RedactedMember", "Timestamp"].into_iter();
-    let scalars: Vec<&str> = scalars.filter(|name| body.contains(name)).collect();
-    if !scalars.is_empty() {
-        out += &format!(
-            "use hearth_aws_protocol::types::{{{}}};\n",
-            scalars.join(", ")
-        );
-    }
-    out + "use serde::{Deserialize, Serialize};\n\n"
+    let traits = [
+        ("impl model::Output for", "self"),
+        ("impl Input for", "Input"),
+        ("impl Output for", "Output"),
+    ];
+    import("hearth_aws_protocol::model", &traits);
+    let scalars = ["Blob", "RedactedMember", "Timestamp"];
+    import(
+        "hearth_aws_protocol::types",
+        &scalars.map(|name| (name, name)),
+    );
+    import(
+        "serde",
+        &["Deserialize", "Serialize"].map(|name| (name, name)),
+    );
+    out + "\n"
 }
 
 /// The directions (input, output) in which a structure is used, and the casing of its members.
@@ -73,13 +92,13 @@ struct WireUsage {
     output: bool,
 }
 
-fn structures(model: &ModelFile) -> anyhow::Result<String> {
+fn structures(model: &ModelFile, used: &BTreeSet<String>) -> anyhow::Result<String> {
     let case = Case::most_common(model);
     let inputs = reachable(model, |root| root == ShapeDirection::Input);
     let outputs = reachable(model, |root| root == ShapeDirection::Output);
     let mut out = String::new();
     for (name, shape) in &model.shapes {
-        if shape.kind != "structure" || shape.exception || shape.eventstream {
+        if !is_type(shape) || !used.contains(name) {
             continue;
         }
         let wire = WireUsage {
@@ -95,6 +114,7 @@ fn structures(model: &ModelFile) -> anyhow::Result<String> {
         let shapes = model.operations.values().filter_map(direction);
         shapes
             .map(|reference| reference.shape.clone())
+            .filter(|name| used.contains(name))
             .collect::<BTreeSet<_>>()
     };
     for name in names(|operation| operation.input.as_ref()) {
