@@ -59,17 +59,6 @@ pub struct ApiKey {
     pub tags: Option<BTreeMap<String, String>>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ApiKeys {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub warnings: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub position: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub items: Option<Vec<ApiKey>>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ApiStage {
@@ -106,35 +95,6 @@ pub struct Authorizer {
     pub authorizer_result_ttl_in_seconds: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jwt_configuration: Option<JwtConfiguration>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Authorizers {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub position: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub items: Option<Vec<Authorizer>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct BasePathMapping {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub base_path: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub rest_api_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub stage: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct BasePathMappings {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub position: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub items: Option<Vec<BasePathMapping>>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
@@ -495,35 +455,6 @@ pub struct DeploymentCanarySettings {
     pub use_stage_cache: Option<bool>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Deployments {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub position: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub items: Option<Vec<Deployment>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct DocumentationPart {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub location: Option<DocumentationPartLocation>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub properties: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct DocumentationPartIds {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ids: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub warnings: Option<Vec<String>>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DocumentationPartLocation {
@@ -537,95 +468,6 @@ pub struct DocumentationPartLocation {
     pub status_code: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct DocumentationParts {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub position: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub items: Option<Vec<DocumentationPart>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct DocumentationVersion {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub version: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub created_date: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub description: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct DocumentationVersions {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub position: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub items: Option<Vec<DocumentationVersion>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct DomainName {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub domain_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub domain_name_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub domain_name_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub certificate_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub certificate_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub certificate_upload_date: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub regional_domain_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub regional_hosted_zone_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub regional_certificate_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub regional_certificate_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub distribution_domain_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub distribution_hosted_zone_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub endpoint_configuration: Option<EndpointConfiguration>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub domain_name_status: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub domain_name_status_message: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub security_policy: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub endpoint_access_mode: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<BTreeMap<String, String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mutual_tls_authentication: Option<MutualTlsAuthentication>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ownership_verification_certificate_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub management_policy: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub policy: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub routing_mode: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct DomainNames {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub position: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub items: Option<Vec<DomainName>>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
@@ -662,30 +504,6 @@ pub struct FlushStageAuthorizersCacheRequest {
 pub struct FlushStageCacheRequest {
     pub rest_api_id: String,
     pub stage_name: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct GatewayResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub response_type: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub status_code: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub response_parameters: Option<BTreeMap<String, String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub response_templates: Option<BTreeMap<String, String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub default_response: Option<bool>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct GatewayResponses {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub position: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub items: Option<Vec<GatewayResponse>>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -938,14 +756,6 @@ pub struct GetStageRequest {
 pub struct GetStagesRequest {
     pub rest_api_id: String,
     pub deployment_id: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct GetTagsRequest {
-    pub resource_arn: String,
-    pub position: Option<String>,
-    pub limit: Option<i32>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -1212,26 +1022,6 @@ pub struct Model {
     pub content_type: Option<String>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Models {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub position: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub items: Option<Vec<Model>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct MutualTlsAuthentication {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub truststore_uri: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub truststore_version: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub truststore_warnings: Option<Vec<String>>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MutualTlsAuthenticationInput {
@@ -1346,28 +1136,6 @@ pub struct QuotaSettings {
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct RequestValidator {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub validate_request_body: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub validate_request_parameters: Option<bool>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct RequestValidators {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub position: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub items: Option<Vec<RequestValidator>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
 pub struct Resource {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
@@ -1379,15 +1147,6 @@ pub struct Resource {
     pub path: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resource_methods: Option<BTreeMap<String, Method>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Resources {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub position: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub items: Option<Vec<Resource>>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -1429,15 +1188,6 @@ pub struct RestApi {
     pub api_status: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub api_status_message: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct RestApis {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub position: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub items: Option<Vec<RestApi>>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -1488,55 +1238,9 @@ pub struct StageKey {
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Stages {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub item: Option<Vec<Stage>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct TagResourceRequest {
-    pub resource_arn: String,
-    pub tags: BTreeMap<String, String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
 pub struct Tags {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tags: Option<BTreeMap<String, String>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct TestInvokeAuthorizerRequest {
-    pub rest_api_id: String,
-    pub authorizer_id: String,
-    pub headers: Option<BTreeMap<String, String>>,
-    pub multi_value_headers: Option<BTreeMap<String, Vec<String>>>,
-    pub path_with_query_string: Option<String>,
-    pub body: Option<String>,
-    pub stage_variables: Option<BTreeMap<String, String>>,
-    pub additional_context: Option<BTreeMap<String, String>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct TestInvokeAuthorizerResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub client_status: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub log: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub latency: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub principal_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub policy: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub authorization: Option<BTreeMap<String, Vec<String>>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub claims: Option<BTreeMap<String, String>>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -1584,13 +1288,6 @@ pub struct ThrottleSettings {
 pub struct TlsConfig {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub insecure_skip_verification: Option<bool>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct UntagResourceRequest {
-    pub resource_arn: String,
-    pub tag_keys: Vec<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -1796,65 +1493,6 @@ pub struct UsagePlan {
     pub product_code: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tags: Option<BTreeMap<String, String>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct UsagePlanKey {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub type_: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub value: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct UsagePlanKeys {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub position: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub items: Option<Vec<UsagePlanKey>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct UsagePlans {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub position: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub items: Option<Vec<UsagePlan>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct VpcLink {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub description: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub target_arns: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub status: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub status_message: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<BTreeMap<String, String>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct VpcLinks {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub position: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub items: Option<Vec<VpcLink>>,
 }
 
 impl Input for CreateApiKeyRequest {
@@ -2064,9 +1702,6 @@ impl Input for GetStageRequest {
 impl Input for GetStagesRequest {
     const SHAPE: &'static str = "GetStagesRequest";
 }
-impl Input for GetTagsRequest {
-    const SHAPE: &'static str = "GetTagsRequest";
-}
 impl Input for GetUsagePlanKeyRequest {
     const SHAPE: &'static str = "GetUsagePlanKeyRequest";
 }
@@ -2121,17 +1756,8 @@ impl Input for PutRestApiRequest {
         self.body = payload;
     }
 }
-impl Input for TagResourceRequest {
-    const SHAPE: &'static str = "TagResourceRequest";
-}
-impl Input for TestInvokeAuthorizerRequest {
-    const SHAPE: &'static str = "TestInvokeAuthorizerRequest";
-}
 impl Input for TestInvokeMethodRequest {
     const SHAPE: &'static str = "TestInvokeMethodRequest";
-}
-impl Input for UntagResourceRequest {
-    const SHAPE: &'static str = "UntagResourceRequest";
 }
 impl Input for UpdateAccountRequest {
     const SHAPE: &'static str = "UpdateAccountRequest";
@@ -2202,59 +1828,17 @@ impl Output for Account {
 impl Output for ApiKey {
     const SHAPE: &'static str = "ApiKey";
 }
-impl Output for ApiKeys {
-    const SHAPE: &'static str = "ApiKeys";
-}
 impl Output for Authorizer {
     const SHAPE: &'static str = "Authorizer";
 }
-impl Output for Authorizers {
-    const SHAPE: &'static str = "Authorizers";
-}
-impl Output for BasePathMapping {
-    const SHAPE: &'static str = "BasePathMapping";
-}
-impl Output for BasePathMappings {
-    const SHAPE: &'static str = "BasePathMappings";
-}
 impl Output for Deployment {
     const SHAPE: &'static str = "Deployment";
-}
-impl Output for Deployments {
-    const SHAPE: &'static str = "Deployments";
-}
-impl Output for DocumentationPart {
-    const SHAPE: &'static str = "DocumentationPart";
-}
-impl Output for DocumentationPartIds {
-    const SHAPE: &'static str = "DocumentationPartIds";
-}
-impl Output for DocumentationParts {
-    const SHAPE: &'static str = "DocumentationParts";
-}
-impl Output for DocumentationVersion {
-    const SHAPE: &'static str = "DocumentationVersion";
-}
-impl Output for DocumentationVersions {
-    const SHAPE: &'static str = "DocumentationVersions";
-}
-impl Output for DomainName {
-    const SHAPE: &'static str = "DomainName";
-}
-impl Output for DomainNames {
-    const SHAPE: &'static str = "DomainNames";
 }
 impl Output for ExportResponse {
     const SHAPE: &'static str = "ExportResponse";
     fn payload(&self) -> Option<Bytes> {
         self.body.clone()
     }
-}
-impl Output for GatewayResponse {
-    const SHAPE: &'static str = "GatewayResponse";
-}
-impl Output for GatewayResponses {
-    const SHAPE: &'static str = "GatewayResponses";
 }
 impl Output for Integration {
     const SHAPE: &'static str = "Integration";
@@ -2271,38 +1855,17 @@ impl Output for MethodResponse {
 impl Output for Model {
     const SHAPE: &'static str = "Model";
 }
-impl Output for Models {
-    const SHAPE: &'static str = "Models";
-}
-impl Output for RequestValidator {
-    const SHAPE: &'static str = "RequestValidator";
-}
-impl Output for RequestValidators {
-    const SHAPE: &'static str = "RequestValidators";
-}
 impl Output for Resource {
     const SHAPE: &'static str = "Resource";
-}
-impl Output for Resources {
-    const SHAPE: &'static str = "Resources";
 }
 impl Output for RestApi {
     const SHAPE: &'static str = "RestApi";
 }
-impl Output for RestApis {
-    const SHAPE: &'static str = "RestApis";
-}
 impl Output for Stage {
     const SHAPE: &'static str = "Stage";
 }
-impl Output for Stages {
-    const SHAPE: &'static str = "Stages";
-}
 impl Output for Tags {
     const SHAPE: &'static str = "Tags";
-}
-impl Output for TestInvokeAuthorizerResponse {
-    const SHAPE: &'static str = "TestInvokeAuthorizerResponse";
 }
 impl Output for TestInvokeMethodResponse {
     const SHAPE: &'static str = "TestInvokeMethodResponse";
@@ -2312,21 +1875,6 @@ impl Output for Usage {
 }
 impl Output for UsagePlan {
     const SHAPE: &'static str = "UsagePlan";
-}
-impl Output for UsagePlanKey {
-    const SHAPE: &'static str = "UsagePlanKey";
-}
-impl Output for UsagePlanKeys {
-    const SHAPE: &'static str = "UsagePlanKeys";
-}
-impl Output for UsagePlans {
-    const SHAPE: &'static str = "UsagePlans";
-}
-impl Output for VpcLink {
-    const SHAPE: &'static str = "VpcLink";
-}
-impl Output for VpcLinks {
-    const SHAPE: &'static str = "VpcLinks";
 }
 
 /// The codes of errors: those of the model, and those that all services share.

@@ -62,51 +62,6 @@ pub struct AlarmTagsPropagation {
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct CompositeAlarm {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub actions_enabled: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub alarm_actions: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub alarm_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub alarm_configuration_updated_timestamp: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub alarm_description: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub alarm_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub alarm_rule: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub insufficient_data_actions: Option<Vec<String>>,
-    #[serde(rename = "OKActions", skip_serializing_if = "Option::is_none")]
-    pub ok_actions: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_reason: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_reason_data: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_updated_timestamp: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_value: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_transitioned_timestamp: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub actions_suppressed_by: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub actions_suppressed_reason: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub actions_suppressor: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub actions_suppressor_wait_period: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub actions_suppressor_extension_period: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub action_configuration: Option<ActionConfiguration>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct DashboardEntry {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dashboard_name: Option<String>,
@@ -160,10 +115,6 @@ pub struct DeleteDashboardsInput {
     pub dashboard_names: Vec<String>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DeleteDashboardsOutput {}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct DescribeAlarmHistoryInput {
@@ -199,13 +150,6 @@ pub struct DescribeAlarmsForMetricInput {
     pub unit: Option<String>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DescribeAlarmsForMetricOutput {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub metric_alarms: Option<Vec<MetricAlarm>>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct DescribeAlarmsInput {
@@ -217,19 +161,6 @@ pub struct DescribeAlarmsInput {
     pub state_value: Option<String>,
     pub action_prefix: Option<String>,
     pub max_records: Option<i32>,
-    pub next_token: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DescribeAlarmsOutput {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub composite_alarms: Option<Vec<CompositeAlarm>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub metric_alarms: Option<Vec<MetricAlarm>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub log_alarms: Option<Vec<LogAlarm>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub next_token: Option<String>,
 }
 
@@ -399,73 +330,6 @@ pub struct ListMetricsOutput {
     pub owning_accounts: Option<Vec<String>>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListTagsForResourceInput {
-    #[serde(rename = "ResourceARN")]
-    pub resource_arn: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListTagsForResourceOutput {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<Vec<Tag>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct LogAlarm {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub alarm_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub alarm_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub alarm_description: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub alarm_configuration_updated_timestamp: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub actions_enabled: Option<bool>,
-    #[serde(rename = "OKActions", skip_serializing_if = "Option::is_none")]
-    pub ok_actions: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub alarm_actions: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub insufficient_data_actions: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_value: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_reason: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_reason_data: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_updated_timestamp: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub scheduled_query_configuration: Option<ScheduledQueryConfiguration>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub query_results_to_evaluate: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub query_results_to_alarm: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub threshold: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub comparison_operator: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub treat_missing_data: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_transitioned_timestamp: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub evaluation_state: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub action_log_line_count: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub action_log_line_role_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub warm_up_configuration: Option<WarmUpConfiguration>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub action_configuration: Option<ActionConfiguration>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct MessageData {
@@ -484,79 +348,6 @@ pub struct Metric {
     pub metric_name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dimensions: Option<Vec<Dimension>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct MetricAlarm {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub alarm_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub alarm_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub alarm_description: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub alarm_configuration_updated_timestamp: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub actions_enabled: Option<bool>,
-    #[serde(rename = "OKActions", skip_serializing_if = "Option::is_none")]
-    pub ok_actions: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub alarm_actions: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub insufficient_data_actions: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_value: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_reason: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_reason_data: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_updated_timestamp: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub metric_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub namespace: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub statistic: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub extended_statistic: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub dimensions: Option<Vec<Dimension>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub period: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unit: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub evaluation_periods: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub datapoints_to_alarm: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub threshold: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub comparison_operator: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub treat_missing_data: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub evaluate_low_sample_count_percentile: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub metrics: Option<Vec<MetricDataQuery>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub threshold_metric_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub evaluation_state: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_transitioned_timestamp: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub evaluation_window: Option<EvaluationWindow>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub warm_up_configuration: Option<WarmUpConfiguration>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub evaluation_criteria: Option<EvaluationCriteria>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub evaluation_interval: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub action_configuration: Option<ActionConfiguration>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
@@ -697,39 +488,6 @@ pub struct PutMetricDataInput {
     pub strict_entity_validation: Option<bool>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ScheduleConfiguration {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub schedule_expression: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub start_time_offset: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub end_time_offset: Option<i64>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ScheduledQueryConfiguration {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub query_string: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub log_group_identifiers: Option<Vec<String>>,
-    #[serde(rename = "QueryARN", skip_serializing_if = "Option::is_none")]
-    pub query_arn: Option<String>,
-    #[serde(
-        rename = "ScheduledQueryRoleARN",
-        skip_serializing_if = "Option::is_none"
-    )]
-    pub scheduled_query_role_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub schedule_configuration: Option<ScheduleConfiguration>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub aggregation_expression: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<Vec<Tag>>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct SetAlarmStateInput {
@@ -766,30 +524,6 @@ impl From<Tag> for (String, String) {
         (tag.key, tag.value)
     }
 }
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagResourceInput {
-    #[serde(rename = "ResourceARN")]
-    pub resource_arn: String,
-    pub tags: Vec<Tag>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagResourceOutput {}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagResourceInput {
-    #[serde(rename = "ResourceARN")]
-    pub resource_arn: String,
-    pub tag_keys: Vec<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagResourceOutput {}
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -843,9 +577,6 @@ impl Input for ListDashboardsInput {
 impl Input for ListMetricsInput {
     const SHAPE: &'static str = "ListMetricsInput";
 }
-impl Input for ListTagsForResourceInput {
-    const SHAPE: &'static str = "ListTagsForResourceInput";
-}
 impl Input for PutCompositeAlarmInput {
     const SHAPE: &'static str = "PutCompositeAlarmInput";
 }
@@ -861,23 +592,8 @@ impl Input for PutMetricDataInput {
 impl Input for SetAlarmStateInput {
     const SHAPE: &'static str = "SetAlarmStateInput";
 }
-impl Input for TagResourceInput {
-    const SHAPE: &'static str = "TagResourceInput";
-}
-impl Input for UntagResourceInput {
-    const SHAPE: &'static str = "UntagResourceInput";
-}
-impl Output for DeleteDashboardsOutput {
-    const SHAPE: &'static str = "DeleteDashboardsOutput";
-}
 impl Output for DescribeAlarmHistoryOutput {
     const SHAPE: &'static str = "DescribeAlarmHistoryOutput";
-}
-impl Output for DescribeAlarmsForMetricOutput {
-    const SHAPE: &'static str = "DescribeAlarmsForMetricOutput";
-}
-impl Output for DescribeAlarmsOutput {
-    const SHAPE: &'static str = "DescribeAlarmsOutput";
 }
 impl Output for GetDashboardOutput {
     const SHAPE: &'static str = "GetDashboardOutput";
@@ -894,17 +610,8 @@ impl Output for ListDashboardsOutput {
 impl Output for ListMetricsOutput {
     const SHAPE: &'static str = "ListMetricsOutput";
 }
-impl Output for ListTagsForResourceOutput {
-    const SHAPE: &'static str = "ListTagsForResourceOutput";
-}
 impl Output for PutDashboardOutput {
     const SHAPE: &'static str = "PutDashboardOutput";
-}
-impl Output for TagResourceOutput {
-    const SHAPE: &'static str = "TagResourceOutput";
-}
-impl Output for UntagResourceOutput {
-    const SHAPE: &'static str = "UntagResourceOutput";
 }
 
 /// The codes of errors: those of the model, and those that all services share.

@@ -18,13 +18,6 @@ pub struct AccountRecoverySettingType {
     pub recovery_mechanisms: Option<Vec<RecoveryOptionType>>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct AcrLevelConfigType {
-    #[serde(default)]
-    pub acr_value: String,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AddCustomAttributesRequest {
@@ -271,66 +264,6 @@ impl fmt::Debug for AdminGetUserResponse {
 
 #[derive(Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct AdminInitiateAuthRequest {
-    pub user_pool_id: String,
-    pub client_id: String,
-    pub auth_flow: String,
-    pub auth_parameters: Option<BTreeMap<String, String>>,
-    pub client_metadata: Option<BTreeMap<String, String>>,
-    pub analytics_metadata: Option<AnalyticsMetadataType>,
-    pub context_data: Option<ContextDataType>,
-    pub session: Option<String>,
-}
-
-impl fmt::Debug for AdminInitiateAuthRequest {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("AdminInitiateAuthRequest")
-            .field("user_pool_id", &self.user_pool_id)
-            .field("client_id", &RedactedMember(true))
-            .field("auth_flow", &self.auth_flow)
-            .field(
-                "auth_parameters",
-                &RedactedMember(self.auth_parameters.is_some()),
-            )
-            .field("client_metadata", &self.client_metadata)
-            .field("analytics_metadata", &self.analytics_metadata)
-            .field("context_data", &self.context_data)
-            .field("session", &RedactedMember(self.session.is_some()))
-            .finish()
-    }
-}
-
-#[derive(Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct AdminInitiateAuthResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub challenge_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub session: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub challenge_parameters: Option<BTreeMap<String, String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub authentication_result: Option<AuthenticationResultType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub available_challenges: Option<Vec<String>>,
-}
-
-impl fmt::Debug for AdminInitiateAuthResponse {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("AdminInitiateAuthResponse")
-            .field("challenge_name", &self.challenge_name)
-            .field("session", &RedactedMember(self.session.is_some()))
-            .field("challenge_parameters", &self.challenge_parameters)
-            .field("authentication_result", &self.authentication_result)
-            .field("available_challenges", &self.available_challenges)
-            .finish()
-    }
-}
-
-#[derive(Clone, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct AdminListGroupsForUserRequest {
     pub username: String,
     pub user_pool_id: String,
@@ -402,66 +335,6 @@ impl fmt::Debug for AdminResetUserPasswordRequest {
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AdminResetUserPasswordResponse {}
-
-#[derive(Clone, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct AdminRespondToAuthChallengeRequest {
-    pub user_pool_id: String,
-    pub client_id: String,
-    pub challenge_name: String,
-    pub challenge_responses: Option<BTreeMap<String, String>>,
-    pub session: Option<String>,
-    pub analytics_metadata: Option<AnalyticsMetadataType>,
-    pub context_data: Option<ContextDataType>,
-    pub client_metadata: Option<BTreeMap<String, String>>,
-}
-
-impl fmt::Debug for AdminRespondToAuthChallengeRequest {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("AdminRespondToAuthChallengeRequest")
-            .field("user_pool_id", &self.user_pool_id)
-            .field("client_id", &RedactedMember(true))
-            .field("challenge_name", &self.challenge_name)
-            .field(
-                "challenge_responses",
-                &RedactedMember(self.challenge_responses.is_some()),
-            )
-            .field("session", &RedactedMember(self.session.is_some()))
-            .field("analytics_metadata", &self.analytics_metadata)
-            .field("context_data", &self.context_data)
-            .field("client_metadata", &self.client_metadata)
-            .finish()
-    }
-}
-
-#[derive(Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct AdminRespondToAuthChallengeResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub challenge_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub session: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub challenge_parameters: Option<BTreeMap<String, String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub authentication_result: Option<AuthenticationResultType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub available_challenges: Option<Vec<String>>,
-}
-
-impl fmt::Debug for AdminRespondToAuthChallengeResponse {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("AdminRespondToAuthChallengeResponse")
-            .field("challenge_name", &self.challenge_name)
-            .field("session", &RedactedMember(self.session.is_some()))
-            .field("challenge_parameters", &self.challenge_parameters)
-            .field("authentication_result", &self.authentication_result)
-            .field("available_challenges", &self.available_challenges)
-            .finish()
-    }
-}
 
 #[derive(Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -566,28 +439,6 @@ impl fmt::Debug for AdminUserGlobalSignOutRequest {
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AdminUserGlobalSignOutResponse {}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct AdvancedSecurityAdditionalFlowsType {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub custom_auth_mode: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct AnalyticsConfigurationType {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub application_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub application_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub role_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub external_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_data_shared: Option<bool>,
-}
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -809,16 +660,6 @@ impl fmt::Debug for ConfirmSignUpResponse {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct ContextDataType {
-    pub ip_address: String,
-    pub server_name: String,
-    pub server_path: String,
-    pub http_headers: Vec<HttpHeader>,
-    pub encoded_data: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct CreateGroupRequest {
     pub group_name: String,
     pub user_pool_id: String,
@@ -850,98 +691,6 @@ pub struct CreateResourceServerResponse {
     pub resource_server: Option<ResourceServerType>,
 }
 
-#[derive(Clone, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct CreateUserPoolClientRequest {
-    pub user_pool_id: String,
-    pub client_name: String,
-    pub generate_secret: Option<bool>,
-    pub client_secret: Option<String>,
-    pub refresh_token_validity: Option<i32>,
-    pub access_token_validity: Option<i32>,
-    pub id_token_validity: Option<i32>,
-    pub token_validity_units: Option<TokenValidityUnitsType>,
-    pub read_attributes: Option<Vec<String>>,
-    pub write_attributes: Option<Vec<String>>,
-    pub explicit_auth_flows: Option<Vec<String>>,
-    pub supported_identity_providers: Option<Vec<String>>,
-    #[serde(rename = "CallbackURLs")]
-    pub callback_ur_ls: Option<Vec<String>>,
-    #[serde(rename = "LogoutURLs")]
-    pub logout_ur_ls: Option<Vec<String>>,
-    #[serde(rename = "DefaultRedirectURI")]
-    pub default_redirect_uri: Option<String>,
-    pub allowed_o_auth_flows: Option<Vec<String>>,
-    pub allowed_o_auth_scopes: Option<Vec<String>>,
-    pub allowed_o_auth_flows_user_pool_client: Option<bool>,
-    pub analytics_configuration: Option<AnalyticsConfigurationType>,
-    pub prevent_user_existence_errors: Option<String>,
-    pub enable_token_revocation: Option<bool>,
-    pub enable_propagate_additional_user_context_data: Option<bool>,
-    pub auth_session_validity: Option<i32>,
-    pub refresh_token_rotation: Option<RefreshTokenRotationType>,
-    #[serde(rename = "PublishSecretsInAWSSecretsManager")]
-    pub publish_secrets_in_aws_secrets_manager: Option<bool>,
-}
-
-impl fmt::Debug for CreateUserPoolClientRequest {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("CreateUserPoolClientRequest")
-            .field("user_pool_id", &self.user_pool_id)
-            .field("client_name", &self.client_name)
-            .field("generate_secret", &self.generate_secret)
-            .field(
-                "client_secret",
-                &RedactedMember(self.client_secret.is_some()),
-            )
-            .field("refresh_token_validity", &self.refresh_token_validity)
-            .field("access_token_validity", &self.access_token_validity)
-            .field("id_token_validity", &self.id_token_validity)
-            .field("token_validity_units", &self.token_validity_units)
-            .field("read_attributes", &self.read_attributes)
-            .field("write_attributes", &self.write_attributes)
-            .field("explicit_auth_flows", &self.explicit_auth_flows)
-            .field(
-                "supported_identity_providers",
-                &self.supported_identity_providers,
-            )
-            .field("callback_ur_ls", &self.callback_ur_ls)
-            .field("logout_ur_ls", &self.logout_ur_ls)
-            .field("default_redirect_uri", &self.default_redirect_uri)
-            .field("allowed_o_auth_flows", &self.allowed_o_auth_flows)
-            .field("allowed_o_auth_scopes", &self.allowed_o_auth_scopes)
-            .field(
-                "allowed_o_auth_flows_user_pool_client",
-                &self.allowed_o_auth_flows_user_pool_client,
-            )
-            .field("analytics_configuration", &self.analytics_configuration)
-            .field(
-                "prevent_user_existence_errors",
-                &self.prevent_user_existence_errors,
-            )
-            .field("enable_token_revocation", &self.enable_token_revocation)
-            .field(
-                "enable_propagate_additional_user_context_data",
-                &self.enable_propagate_additional_user_context_data,
-            )
-            .field("auth_session_validity", &self.auth_session_validity)
-            .field("refresh_token_rotation", &self.refresh_token_rotation)
-            .field(
-                "publish_secrets_in_aws_secrets_manager",
-                &self.publish_secrets_in_aws_secrets_manager,
-            )
-            .finish()
-    }
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct CreateUserPoolClientResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_pool_client: Option<UserPoolClientType>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct CreateUserPoolDomainRequest {
@@ -961,46 +710,6 @@ pub struct CreateUserPoolDomainResponse {
     pub cloud_front_domain: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub routing: Option<RoutingType>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct CreateUserPoolRequest {
-    pub pool_name: String,
-    pub policies: Option<UserPoolPolicyType>,
-    pub deletion_protection: Option<String>,
-    pub lambda_config: Option<LambdaConfigType>,
-    pub auto_verified_attributes: Option<Vec<String>>,
-    pub alias_attributes: Option<Vec<String>>,
-    pub username_attributes: Option<Vec<String>>,
-    pub sms_verification_message: Option<String>,
-    pub email_verification_message: Option<String>,
-    pub email_verification_subject: Option<String>,
-    pub verification_message_template: Option<VerificationMessageTemplateType>,
-    pub sms_authentication_message: Option<String>,
-    pub mfa_configuration: Option<String>,
-    pub user_attribute_update_settings: Option<UserAttributeUpdateSettingsType>,
-    pub device_configuration: Option<DeviceConfigurationType>,
-    pub email_configuration: Option<EmailConfigurationType>,
-    pub sms_configuration: Option<SmsConfigurationType>,
-    pub user_pool_tags: Option<BTreeMap<String, String>>,
-    pub admin_create_user_config: Option<AdminCreateUserConfigType>,
-    pub schema: Option<Vec<SchemaAttributeType>>,
-    pub user_pool_add_ons: Option<UserPoolAddOnsType>,
-    pub dcr_configuration: Option<DcrConfigurationType>,
-    pub username_configuration: Option<UsernameConfigurationType>,
-    pub account_recovery_setting: Option<AccountRecoverySettingType>,
-    pub user_pool_tier: Option<String>,
-    pub key_configuration: Option<KeyConfigurationType>,
-    pub issuer_configuration: Option<IssuerConfigurationType>,
-    pub acr_configuration: Option<BTreeMap<String, AcrLevelConfigType>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct CreateUserPoolResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_pool: Option<UserPoolType>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
@@ -1028,21 +737,6 @@ pub struct CustomSMSLambdaVersionConfigType {
     pub lambda_version: String,
     #[serde(default)]
     pub lambda_arn: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DcrConfigurationType {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub enable_status: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub open_dcr_enabled: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub authenticated_grant_types: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub open_dcr_grant_types: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub allowed_scopes: Option<Vec<String>>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -1143,30 +837,6 @@ pub struct DescribeResourceServerResponse {
     pub resource_server: Option<ResourceServerType>,
 }
 
-#[derive(Clone, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DescribeUserPoolClientRequest {
-    pub user_pool_id: String,
-    pub client_id: String,
-}
-
-impl fmt::Debug for DescribeUserPoolClientRequest {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("DescribeUserPoolClientRequest")
-            .field("user_pool_id", &self.user_pool_id)
-            .field("client_id", &RedactedMember(true))
-            .finish()
-    }
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DescribeUserPoolClientResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_pool_client: Option<UserPoolClientType>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct DescribeUserPoolDomainRequest {
@@ -1178,28 +848,6 @@ pub struct DescribeUserPoolDomainRequest {
 pub struct DescribeUserPoolDomainResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub domain_description: Option<DomainDescriptionType>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DescribeUserPoolRequest {
-    pub user_pool_id: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DescribeUserPoolResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_pool: Option<UserPoolType>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DeviceConfigurationType {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub challenge_required_on_new_device: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub device_only_remembered_on_user_prompt: Option<bool>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -1225,21 +873,6 @@ pub struct DomainDescriptionType {
     pub managed_login_version: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub routing: Option<RoutingType>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct EmailConfigurationType {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub source_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reply_to_email_address: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub email_sending_account: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub from: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub configuration_set: Option<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
@@ -1496,15 +1129,6 @@ pub struct GroupType {
     pub creation_date: Option<Timestamp>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct HttpHeader {
-    #[serde(rename = "headerName")]
-    pub header_name: Option<String>,
-    #[serde(rename = "headerValue")]
-    pub header_value: Option<String>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct InboundFederationLambdaType {
@@ -1577,22 +1201,6 @@ impl fmt::Debug for InitiateAuthResponse {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct IssuerConfigurationType {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub type_: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct KeyConfigurationType {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub key_type: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub kms_key_arn: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct LambdaConfigType {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pre_sign_up: Option<String>,
@@ -1658,19 +1266,6 @@ pub struct ListResourceServersResponse {
     pub resource_servers: Option<Vec<ResourceServerType>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_token: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListTagsForResourceRequest {
-    pub resource_arn: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListTagsForResourceResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<BTreeMap<String, String>>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -1819,15 +1414,6 @@ pub struct RecoveryOptionType {
     pub name: String,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct RefreshTokenRotationType {
-    #[serde(default)]
-    pub feature: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub retry_grace_period_seconds: Option<i32>,
-}
-
 #[derive(Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ResendConfirmationCodeRequest {
@@ -1916,34 +1502,6 @@ impl fmt::Debug for RespondToAuthChallengeRequest {
                 &RedactedMember(self.user_context_data.is_some()),
             )
             .field("client_metadata", &self.client_metadata)
-            .finish()
-    }
-}
-
-#[derive(Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct RespondToAuthChallengeResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub challenge_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub session: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub challenge_parameters: Option<BTreeMap<String, String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub authentication_result: Option<AuthenticationResultType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub available_challenges: Option<Vec<String>>,
-}
-
-impl fmt::Debug for RespondToAuthChallengeResponse {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("RespondToAuthChallengeResponse")
-            .field("challenge_name", &self.challenge_name)
-            .field("session", &RedactedMember(self.session.is_some()))
-            .field("challenge_parameters", &self.challenge_parameters)
-            .field("authentication_result", &self.authentication_result)
-            .field("available_challenges", &self.available_challenges)
             .finish()
     }
 }
@@ -2182,39 +1740,6 @@ pub struct StringAttributeConstraintsType {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct TagResourceRequest {
-    pub resource_arn: String,
-    pub tags: BTreeMap<String, String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagResourceResponse {}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TokenValidityUnitsType {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub access_token: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub id_token: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub refresh_token: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagResourceRequest {
-    pub resource_arn: String,
-    pub tag_keys: Vec<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagResourceResponse {}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct UpdateGroupRequest {
     pub group_name: String,
     pub user_pool_id: String,
@@ -2272,93 +1797,6 @@ pub struct UpdateUserAttributesResponse {
     pub code_delivery_details_list: Option<Vec<CodeDeliveryDetailsType>>,
 }
 
-#[derive(Clone, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UpdateUserPoolClientRequest {
-    pub user_pool_id: String,
-    pub client_id: String,
-    pub client_name: Option<String>,
-    pub refresh_token_validity: Option<i32>,
-    pub access_token_validity: Option<i32>,
-    pub id_token_validity: Option<i32>,
-    pub token_validity_units: Option<TokenValidityUnitsType>,
-    pub read_attributes: Option<Vec<String>>,
-    pub write_attributes: Option<Vec<String>>,
-    pub explicit_auth_flows: Option<Vec<String>>,
-    pub supported_identity_providers: Option<Vec<String>>,
-    #[serde(rename = "CallbackURLs")]
-    pub callback_ur_ls: Option<Vec<String>>,
-    #[serde(rename = "LogoutURLs")]
-    pub logout_ur_ls: Option<Vec<String>>,
-    #[serde(rename = "DefaultRedirectURI")]
-    pub default_redirect_uri: Option<String>,
-    pub allowed_o_auth_flows: Option<Vec<String>>,
-    pub allowed_o_auth_scopes: Option<Vec<String>>,
-    pub allowed_o_auth_flows_user_pool_client: Option<bool>,
-    pub analytics_configuration: Option<AnalyticsConfigurationType>,
-    pub prevent_user_existence_errors: Option<String>,
-    pub enable_token_revocation: Option<bool>,
-    pub enable_propagate_additional_user_context_data: Option<bool>,
-    pub auth_session_validity: Option<i32>,
-    pub refresh_token_rotation: Option<RefreshTokenRotationType>,
-    #[serde(rename = "PublishSecretsInAWSSecretsManager")]
-    pub publish_secrets_in_aws_secrets_manager: Option<bool>,
-}
-
-impl fmt::Debug for UpdateUserPoolClientRequest {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("UpdateUserPoolClientRequest")
-            .field("user_pool_id", &self.user_pool_id)
-            .field("client_id", &RedactedMember(true))
-            .field("client_name", &self.client_name)
-            .field("refresh_token_validity", &self.refresh_token_validity)
-            .field("access_token_validity", &self.access_token_validity)
-            .field("id_token_validity", &self.id_token_validity)
-            .field("token_validity_units", &self.token_validity_units)
-            .field("read_attributes", &self.read_attributes)
-            .field("write_attributes", &self.write_attributes)
-            .field("explicit_auth_flows", &self.explicit_auth_flows)
-            .field(
-                "supported_identity_providers",
-                &self.supported_identity_providers,
-            )
-            .field("callback_ur_ls", &self.callback_ur_ls)
-            .field("logout_ur_ls", &self.logout_ur_ls)
-            .field("default_redirect_uri", &self.default_redirect_uri)
-            .field("allowed_o_auth_flows", &self.allowed_o_auth_flows)
-            .field("allowed_o_auth_scopes", &self.allowed_o_auth_scopes)
-            .field(
-                "allowed_o_auth_flows_user_pool_client",
-                &self.allowed_o_auth_flows_user_pool_client,
-            )
-            .field("analytics_configuration", &self.analytics_configuration)
-            .field(
-                "prevent_user_existence_errors",
-                &self.prevent_user_existence_errors,
-            )
-            .field("enable_token_revocation", &self.enable_token_revocation)
-            .field(
-                "enable_propagate_additional_user_context_data",
-                &self.enable_propagate_additional_user_context_data,
-            )
-            .field("auth_session_validity", &self.auth_session_validity)
-            .field("refresh_token_rotation", &self.refresh_token_rotation)
-            .field(
-                "publish_secrets_in_aws_secrets_manager",
-                &self.publish_secrets_in_aws_secrets_manager,
-            )
-            .finish()
-    }
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UpdateUserPoolClientResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_pool_client: Option<UserPoolClientType>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct UpdateUserPoolDomainRequest {
@@ -2380,40 +1818,6 @@ pub struct UpdateUserPoolDomainResponse {
     pub routing: Option<RoutingType>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UpdateUserPoolRequest {
-    pub user_pool_id: String,
-    pub policies: Option<UserPoolPolicyType>,
-    pub deletion_protection: Option<String>,
-    pub lambda_config: Option<LambdaConfigType>,
-    pub auto_verified_attributes: Option<Vec<String>>,
-    pub sms_verification_message: Option<String>,
-    pub email_verification_message: Option<String>,
-    pub email_verification_subject: Option<String>,
-    pub verification_message_template: Option<VerificationMessageTemplateType>,
-    pub sms_authentication_message: Option<String>,
-    pub user_attribute_update_settings: Option<UserAttributeUpdateSettingsType>,
-    pub mfa_configuration: Option<String>,
-    pub device_configuration: Option<DeviceConfigurationType>,
-    pub email_configuration: Option<EmailConfigurationType>,
-    pub sms_configuration: Option<SmsConfigurationType>,
-    pub user_pool_tags: Option<BTreeMap<String, String>>,
-    pub admin_create_user_config: Option<AdminCreateUserConfigType>,
-    pub user_pool_add_ons: Option<UserPoolAddOnsType>,
-    pub dcr_configuration: Option<DcrConfigurationType>,
-    pub account_recovery_setting: Option<AccountRecoverySettingType>,
-    pub pool_name: Option<String>,
-    pub user_pool_tier: Option<String>,
-    pub key_configuration: Option<KeyConfigurationType>,
-    pub issuer_configuration: Option<IssuerConfigurationType>,
-    pub acr_configuration: Option<BTreeMap<String, AcrLevelConfigType>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UpdateUserPoolResponse {}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct UserAttributeUpdateSettingsType {
@@ -2426,15 +1830,6 @@ pub struct UserAttributeUpdateSettingsType {
 pub struct UserContextDataType {
     pub ip_address: Option<String>,
     pub encoded_data: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UserPoolAddOnsType {
-    #[serde(default)]
-    pub advanced_security_mode: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub advanced_security_additional_flows: Option<AdvancedSecurityAdditionalFlowsType>,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize)]
@@ -2455,118 +1850,6 @@ impl fmt::Debug for UserPoolClientDescription {
             .field("client_id", &RedactedMember(self.client_id.is_some()))
             .field("user_pool_id", &self.user_pool_id)
             .field("client_name", &self.client_name)
-            .finish()
-    }
-}
-
-#[derive(Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UserPoolClientType {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_pool_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub client_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub client_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub client_secret: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub client_secret_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_modified_date: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub creation_date: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub refresh_token_validity: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub access_token_validity: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub id_token_validity: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub token_validity_units: Option<TokenValidityUnitsType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub read_attributes: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub write_attributes: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub explicit_auth_flows: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub supported_identity_providers: Option<Vec<String>>,
-    #[serde(rename = "CallbackURLs", skip_serializing_if = "Option::is_none")]
-    pub callback_ur_ls: Option<Vec<String>>,
-    #[serde(rename = "LogoutURLs", skip_serializing_if = "Option::is_none")]
-    pub logout_ur_ls: Option<Vec<String>>,
-    #[serde(rename = "DefaultRedirectURI", skip_serializing_if = "Option::is_none")]
-    pub default_redirect_uri: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub allowed_o_auth_flows: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub allowed_o_auth_scopes: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub allowed_o_auth_flows_user_pool_client: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub analytics_configuration: Option<AnalyticsConfigurationType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub prevent_user_existence_errors: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub enable_token_revocation: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub enable_propagate_additional_user_context_data: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub auth_session_validity: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub refresh_token_rotation: Option<RefreshTokenRotationType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub client_type: Option<String>,
-}
-
-impl fmt::Debug for UserPoolClientType {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("UserPoolClientType")
-            .field("user_pool_id", &self.user_pool_id)
-            .field("client_name", &self.client_name)
-            .field("client_id", &RedactedMember(self.client_id.is_some()))
-            .field(
-                "client_secret",
-                &RedactedMember(self.client_secret.is_some()),
-            )
-            .field("client_secret_arn", &self.client_secret_arn)
-            .field("last_modified_date", &self.last_modified_date)
-            .field("creation_date", &self.creation_date)
-            .field("refresh_token_validity", &self.refresh_token_validity)
-            .field("access_token_validity", &self.access_token_validity)
-            .field("id_token_validity", &self.id_token_validity)
-            .field("token_validity_units", &self.token_validity_units)
-            .field("read_attributes", &self.read_attributes)
-            .field("write_attributes", &self.write_attributes)
-            .field("explicit_auth_flows", &self.explicit_auth_flows)
-            .field(
-                "supported_identity_providers",
-                &self.supported_identity_providers,
-            )
-            .field("callback_ur_ls", &self.callback_ur_ls)
-            .field("logout_ur_ls", &self.logout_ur_ls)
-            .field("default_redirect_uri", &self.default_redirect_uri)
-            .field("allowed_o_auth_flows", &self.allowed_o_auth_flows)
-            .field("allowed_o_auth_scopes", &self.allowed_o_auth_scopes)
-            .field(
-                "allowed_o_auth_flows_user_pool_client",
-                &self.allowed_o_auth_flows_user_pool_client,
-            )
-            .field("analytics_configuration", &self.analytics_configuration)
-            .field(
-                "prevent_user_existence_errors",
-                &self.prevent_user_existence_errors,
-            )
-            .field("enable_token_revocation", &self.enable_token_revocation)
-            .field(
-                "enable_propagate_additional_user_context_data",
-                &self.enable_propagate_additional_user_context_data,
-            )
-            .field("auth_session_validity", &self.auth_session_validity)
-            .field("refresh_token_rotation", &self.refresh_token_rotation)
-            .field("client_type", &self.client_type)
             .finish()
     }
 }
@@ -2597,87 +1880,6 @@ pub struct UserPoolPolicyType {
     pub password_policy: Option<PasswordPolicyType>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sign_in_policy: Option<SignInPolicyType>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UserPoolType {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub policies: Option<UserPoolPolicyType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub deletion_protection: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub lambda_config: Option<LambdaConfigType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub status: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_modified_date: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub creation_date: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub schema_attributes: Option<Vec<SchemaAttributeType>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub auto_verified_attributes: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub alias_attributes: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub username_attributes: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sms_verification_message: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub email_verification_message: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub email_verification_subject: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub verification_message_template: Option<VerificationMessageTemplateType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sms_authentication_message: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_attribute_update_settings: Option<UserAttributeUpdateSettingsType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mfa_configuration: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub device_configuration: Option<DeviceConfigurationType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub estimated_number_of_users: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub email_configuration: Option<EmailConfigurationType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sms_configuration: Option<SmsConfigurationType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_pool_tags: Option<BTreeMap<String, String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sms_configuration_failure: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub email_configuration_failure: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub domain: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub custom_domain: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub admin_create_user_config: Option<AdminCreateUserConfigType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_pool_add_ons: Option<UserPoolAddOnsType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub dcr_configuration: Option<DcrConfigurationType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub username_configuration: Option<UsernameConfigurationType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub account_recovery_setting: Option<AccountRecoverySettingType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_pool_tier: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub key_configuration: Option<KeyConfigurationType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub issuer_configuration: Option<IssuerConfigurationType>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub acr_configuration: Option<BTreeMap<String, AcrLevelConfigType>>,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize)]
@@ -2719,23 +1921,6 @@ impl fmt::Debug for UserType {
 pub struct UsernameConfigurationType {
     #[serde(default)]
     pub case_sensitive: bool,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct VerificationMessageTemplateType {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sms_message: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub email_message: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub email_subject: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub email_message_by_link: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub email_subject_by_link: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub default_email_option: Option<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Deserialize)]
@@ -2845,9 +2030,6 @@ impl Input for AdminEnableUserRequest {
 impl Input for AdminGetUserRequest {
     const SHAPE: &'static str = "AdminGetUserRequest";
 }
-impl Input for AdminInitiateAuthRequest {
-    const SHAPE: &'static str = "AdminInitiateAuthRequest";
-}
 impl Input for AdminListGroupsForUserRequest {
     const SHAPE: &'static str = "AdminListGroupsForUserRequest";
 }
@@ -2856,9 +2038,6 @@ impl Input for AdminRemoveUserFromGroupRequest {
 }
 impl Input for AdminResetUserPasswordRequest {
     const SHAPE: &'static str = "AdminResetUserPasswordRequest";
-}
-impl Input for AdminRespondToAuthChallengeRequest {
-    const SHAPE: &'static str = "AdminRespondToAuthChallengeRequest";
 }
 impl Input for AdminSetUserMFAPreferenceRequest {
     const SHAPE: &'static str = "AdminSetUserMFAPreferenceRequest";
@@ -2890,14 +2069,8 @@ impl Input for CreateGroupRequest {
 impl Input for CreateResourceServerRequest {
     const SHAPE: &'static str = "CreateResourceServerRequest";
 }
-impl Input for CreateUserPoolClientRequest {
-    const SHAPE: &'static str = "CreateUserPoolClientRequest";
-}
 impl Input for CreateUserPoolDomainRequest {
     const SHAPE: &'static str = "CreateUserPoolDomainRequest";
-}
-impl Input for CreateUserPoolRequest {
-    const SHAPE: &'static str = "CreateUserPoolRequest";
 }
 impl Input for DeleteGroupRequest {
     const SHAPE: &'static str = "DeleteGroupRequest";
@@ -2923,14 +2096,8 @@ impl Input for DeleteUserRequest {
 impl Input for DescribeResourceServerRequest {
     const SHAPE: &'static str = "DescribeResourceServerRequest";
 }
-impl Input for DescribeUserPoolClientRequest {
-    const SHAPE: &'static str = "DescribeUserPoolClientRequest";
-}
 impl Input for DescribeUserPoolDomainRequest {
     const SHAPE: &'static str = "DescribeUserPoolDomainRequest";
-}
-impl Input for DescribeUserPoolRequest {
-    const SHAPE: &'static str = "DescribeUserPoolRequest";
 }
 impl Input for ForgotPasswordRequest {
     const SHAPE: &'static str = "ForgotPasswordRequest";
@@ -2962,9 +2129,6 @@ impl Input for ListGroupsRequest {
 impl Input for ListResourceServersRequest {
     const SHAPE: &'static str = "ListResourceServersRequest";
 }
-impl Input for ListTagsForResourceRequest {
-    const SHAPE: &'static str = "ListTagsForResourceRequest";
-}
 impl Input for ListUserPoolClientsRequest {
     const SHAPE: &'static str = "ListUserPoolClientsRequest";
 }
@@ -2995,12 +2159,6 @@ impl Input for SetUserPoolMfaConfigRequest {
 impl Input for SignUpRequest {
     const SHAPE: &'static str = "SignUpRequest";
 }
-impl Input for TagResourceRequest {
-    const SHAPE: &'static str = "TagResourceRequest";
-}
-impl Input for UntagResourceRequest {
-    const SHAPE: &'static str = "UntagResourceRequest";
-}
 impl Input for UpdateGroupRequest {
     const SHAPE: &'static str = "UpdateGroupRequest";
 }
@@ -3010,14 +2168,8 @@ impl Input for UpdateResourceServerRequest {
 impl Input for UpdateUserAttributesRequest {
     const SHAPE: &'static str = "UpdateUserAttributesRequest";
 }
-impl Input for UpdateUserPoolClientRequest {
-    const SHAPE: &'static str = "UpdateUserPoolClientRequest";
-}
 impl Input for UpdateUserPoolDomainRequest {
     const SHAPE: &'static str = "UpdateUserPoolDomainRequest";
-}
-impl Input for UpdateUserPoolRequest {
-    const SHAPE: &'static str = "UpdateUserPoolRequest";
 }
 impl Input for VerifySoftwareTokenRequest {
     const SHAPE: &'static str = "VerifySoftwareTokenRequest";
@@ -3046,17 +2198,11 @@ impl Output for AdminEnableUserResponse {
 impl Output for AdminGetUserResponse {
     const SHAPE: &'static str = "AdminGetUserResponse";
 }
-impl Output for AdminInitiateAuthResponse {
-    const SHAPE: &'static str = "AdminInitiateAuthResponse";
-}
 impl Output for AdminListGroupsForUserResponse {
     const SHAPE: &'static str = "AdminListGroupsForUserResponse";
 }
 impl Output for AdminResetUserPasswordResponse {
     const SHAPE: &'static str = "AdminResetUserPasswordResponse";
-}
-impl Output for AdminRespondToAuthChallengeResponse {
-    const SHAPE: &'static str = "AdminRespondToAuthChallengeResponse";
 }
 impl Output for AdminSetUserMFAPreferenceResponse {
     const SHAPE: &'static str = "AdminSetUserMFAPreferenceResponse";
@@ -3088,14 +2234,8 @@ impl Output for CreateGroupResponse {
 impl Output for CreateResourceServerResponse {
     const SHAPE: &'static str = "CreateResourceServerResponse";
 }
-impl Output for CreateUserPoolClientResponse {
-    const SHAPE: &'static str = "CreateUserPoolClientResponse";
-}
 impl Output for CreateUserPoolDomainResponse {
     const SHAPE: &'static str = "CreateUserPoolDomainResponse";
-}
-impl Output for CreateUserPoolResponse {
-    const SHAPE: &'static str = "CreateUserPoolResponse";
 }
 impl Output for DeleteUserAttributesResponse {
     const SHAPE: &'static str = "DeleteUserAttributesResponse";
@@ -3106,14 +2246,8 @@ impl Output for DeleteUserPoolDomainResponse {
 impl Output for DescribeResourceServerResponse {
     const SHAPE: &'static str = "DescribeResourceServerResponse";
 }
-impl Output for DescribeUserPoolClientResponse {
-    const SHAPE: &'static str = "DescribeUserPoolClientResponse";
-}
 impl Output for DescribeUserPoolDomainResponse {
     const SHAPE: &'static str = "DescribeUserPoolDomainResponse";
-}
-impl Output for DescribeUserPoolResponse {
-    const SHAPE: &'static str = "DescribeUserPoolResponse";
 }
 impl Output for ForgotPasswordResponse {
     const SHAPE: &'static str = "ForgotPasswordResponse";
@@ -3145,9 +2279,6 @@ impl Output for ListGroupsResponse {
 impl Output for ListResourceServersResponse {
     const SHAPE: &'static str = "ListResourceServersResponse";
 }
-impl Output for ListTagsForResourceResponse {
-    const SHAPE: &'static str = "ListTagsForResourceResponse";
-}
 impl Output for ListUserPoolClientsResponse {
     const SHAPE: &'static str = "ListUserPoolClientsResponse";
 }
@@ -3163,9 +2294,6 @@ impl Output for ListUsersResponse {
 impl Output for ResendConfirmationCodeResponse {
     const SHAPE: &'static str = "ResendConfirmationCodeResponse";
 }
-impl Output for RespondToAuthChallengeResponse {
-    const SHAPE: &'static str = "RespondToAuthChallengeResponse";
-}
 impl Output for RevokeTokenResponse {
     const SHAPE: &'static str = "RevokeTokenResponse";
 }
@@ -3178,12 +2306,6 @@ impl Output for SetUserPoolMfaConfigResponse {
 impl Output for SignUpResponse {
     const SHAPE: &'static str = "SignUpResponse";
 }
-impl Output for TagResourceResponse {
-    const SHAPE: &'static str = "TagResourceResponse";
-}
-impl Output for UntagResourceResponse {
-    const SHAPE: &'static str = "UntagResourceResponse";
-}
 impl Output for UpdateGroupResponse {
     const SHAPE: &'static str = "UpdateGroupResponse";
 }
@@ -3193,14 +2315,8 @@ impl Output for UpdateResourceServerResponse {
 impl Output for UpdateUserAttributesResponse {
     const SHAPE: &'static str = "UpdateUserAttributesResponse";
 }
-impl Output for UpdateUserPoolClientResponse {
-    const SHAPE: &'static str = "UpdateUserPoolClientResponse";
-}
 impl Output for UpdateUserPoolDomainResponse {
     const SHAPE: &'static str = "UpdateUserPoolDomainResponse";
-}
-impl Output for UpdateUserPoolResponse {
-    const SHAPE: &'static str = "UpdateUserPoolResponse";
 }
 impl Output for VerifySoftwareTokenResponse {
     const SHAPE: &'static str = "VerifySoftwareTokenResponse";

@@ -278,19 +278,6 @@ pub struct ImageTagMutabilityExclusionFilter {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct ListTagsForResourceRequest {
-    pub resource_arn: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ListTagsForResourceResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<Vec<Tag>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
 pub struct PutImageScanningConfigurationRequest {
     pub registry_id: Option<String>,
     pub repository_name: String,
@@ -407,28 +394,6 @@ impl From<Tag> for (String, String) {
     }
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct TagResourceRequest {
-    pub resource_arn: String,
-    pub tags: Vec<Tag>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct TagResourceResponse {}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct UntagResourceRequest {
-    pub resource_arn: String,
-    pub tag_keys: Vec<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct UntagResourceResponse {}
-
 impl Input for CreateRepositoryRequest {
     const SHAPE: &'static str = "CreateRepositoryRequest";
 }
@@ -456,9 +421,6 @@ impl Input for GetLifecyclePolicyRequest {
 impl Input for GetRepositoryPolicyRequest {
     const SHAPE: &'static str = "GetRepositoryPolicyRequest";
 }
-impl Input for ListTagsForResourceRequest {
-    const SHAPE: &'static str = "ListTagsForResourceRequest";
-}
 impl Input for PutImageScanningConfigurationRequest {
     const SHAPE: &'static str = "PutImageScanningConfigurationRequest";
 }
@@ -470,12 +432,6 @@ impl Input for PutLifecyclePolicyRequest {
 }
 impl Input for SetRepositoryPolicyRequest {
     const SHAPE: &'static str = "SetRepositoryPolicyRequest";
-}
-impl Input for TagResourceRequest {
-    const SHAPE: &'static str = "TagResourceRequest";
-}
-impl Input for UntagResourceRequest {
-    const SHAPE: &'static str = "UntagResourceRequest";
 }
 impl Output for CreateRepositoryResponse {
     const SHAPE: &'static str = "CreateRepositoryResponse";
@@ -504,9 +460,6 @@ impl Output for GetLifecyclePolicyResponse {
 impl Output for GetRepositoryPolicyResponse {
     const SHAPE: &'static str = "GetRepositoryPolicyResponse";
 }
-impl Output for ListTagsForResourceResponse {
-    const SHAPE: &'static str = "ListTagsForResourceResponse";
-}
 impl Output for PutImageScanningConfigurationResponse {
     const SHAPE: &'static str = "PutImageScanningConfigurationResponse";
 }
@@ -518,12 +471,6 @@ impl Output for PutLifecyclePolicyResponse {
 }
 impl Output for SetRepositoryPolicyResponse {
     const SHAPE: &'static str = "SetRepositoryPolicyResponse";
-}
-impl Output for TagResourceResponse {
-    const SHAPE: &'static str = "TagResourceResponse";
-}
-impl Output for UntagResourceResponse {
-    const SHAPE: &'static str = "UntagResourceResponse";
 }
 
 /// The codes of errors: those of the model, and those that all services share.

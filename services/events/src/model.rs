@@ -1002,20 +1002,6 @@ pub struct ListRulesResponse {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct ListTagsForResourceRequest {
-    #[serde(rename = "ResourceARN")]
-    pub resource_arn: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListTagsForResourceResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<Vec<Tag>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct ListTargetsByRuleRequest {
     pub rule: String,
     pub event_bus_name: Option<String>,
@@ -1380,18 +1366,6 @@ impl From<Tag> for (String, String) {
     }
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagResourceRequest {
-    #[serde(rename = "ResourceARN")]
-    pub resource_arn: String,
-    pub tags: Vec<Tag>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagResourceResponse {}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Target {
@@ -1444,18 +1418,6 @@ pub struct TestEventPatternResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<bool>,
 }
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagResourceRequest {
-    #[serde(rename = "ResourceARN")]
-    pub resource_arn: String,
-    pub tag_keys: Vec<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagResourceResponse {}
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -1712,9 +1674,6 @@ impl Input for ListRuleNamesByTargetRequest {
 impl Input for ListRulesRequest {
     const SHAPE: &'static str = "ListRulesRequest";
 }
-impl Input for ListTagsForResourceRequest {
-    const SHAPE: &'static str = "ListTagsForResourceRequest";
-}
 impl Input for ListTargetsByRuleRequest {
     const SHAPE: &'static str = "ListTargetsByRuleRequest";
 }
@@ -1739,14 +1698,8 @@ impl Input for RemoveTargetsRequest {
 impl Input for StartReplayRequest {
     const SHAPE: &'static str = "StartReplayRequest";
 }
-impl Input for TagResourceRequest {
-    const SHAPE: &'static str = "TagResourceRequest";
-}
 impl Input for TestEventPatternRequest {
     const SHAPE: &'static str = "TestEventPatternRequest";
-}
-impl Input for UntagResourceRequest {
-    const SHAPE: &'static str = "UntagResourceRequest";
 }
 impl Input for UpdateApiDestinationRequest {
     const SHAPE: &'static str = "UpdateApiDestinationRequest";
@@ -1826,9 +1779,6 @@ impl Output for ListRuleNamesByTargetResponse {
 impl Output for ListRulesResponse {
     const SHAPE: &'static str = "ListRulesResponse";
 }
-impl Output for ListTagsForResourceResponse {
-    const SHAPE: &'static str = "ListTagsForResourceResponse";
-}
 impl Output for ListTargetsByRuleResponse {
     const SHAPE: &'static str = "ListTargetsByRuleResponse";
 }
@@ -1847,14 +1797,8 @@ impl Output for RemoveTargetsResponse {
 impl Output for StartReplayResponse {
     const SHAPE: &'static str = "StartReplayResponse";
 }
-impl Output for TagResourceResponse {
-    const SHAPE: &'static str = "TagResourceResponse";
-}
 impl Output for TestEventPatternResponse {
     const SHAPE: &'static str = "TestEventPatternResponse";
-}
-impl Output for UntagResourceResponse {
-    const SHAPE: &'static str = "UntagResourceResponse";
 }
 impl Output for UpdateApiDestinationResponse {
     const SHAPE: &'static str = "UpdateApiDestinationResponse";

@@ -20,22 +20,6 @@ pub struct AmazonOpenSearchServerlessBufferingHints {
     pub size_in_m_bs: Option<i32>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct AmazonOpenSearchServerlessDestinationConfiguration {
-    #[serde(rename = "RoleARN")]
-    pub role_arn: String,
-    pub collection_endpoint: Option<String>,
-    pub index_name: String,
-    pub buffering_hints: Option<AmazonOpenSearchServerlessBufferingHints>,
-    pub retry_options: Option<AmazonOpenSearchServerlessRetryOptions>,
-    pub s3_backup_mode: Option<String>,
-    pub s3_configuration: S3DestinationConfiguration,
-    pub processing_configuration: Option<ProcessingConfiguration>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
-    pub vpc_configuration: Option<VpcConfiguration>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AmazonOpenSearchServerlessDestinationDescription {
@@ -61,20 +45,6 @@ pub struct AmazonOpenSearchServerlessDestinationDescription {
     pub vpc_configuration_description: Option<VpcConfigurationDescription>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct AmazonOpenSearchServerlessDestinationUpdate {
-    #[serde(rename = "RoleARN")]
-    pub role_arn: Option<String>,
-    pub collection_endpoint: Option<String>,
-    pub index_name: Option<String>,
-    pub buffering_hints: Option<AmazonOpenSearchServerlessBufferingHints>,
-    pub retry_options: Option<AmazonOpenSearchServerlessRetryOptions>,
-    pub s3_update: Option<S3DestinationUpdate>,
-    pub processing_configuration: Option<ProcessingConfiguration>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AmazonOpenSearchServerlessRetryOptions {
@@ -89,27 +59,6 @@ pub struct AmazonopensearchserviceBufferingHints {
     pub interval_in_seconds: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size_in_m_bs: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct AmazonopensearchserviceDestinationConfiguration {
-    #[serde(rename = "RoleARN")]
-    pub role_arn: String,
-    #[serde(rename = "DomainARN")]
-    pub domain_arn: Option<String>,
-    pub cluster_endpoint: Option<String>,
-    pub index_name: String,
-    pub type_name: Option<String>,
-    pub index_rotation_period: Option<String>,
-    pub buffering_hints: Option<AmazonopensearchserviceBufferingHints>,
-    pub retry_options: Option<AmazonopensearchserviceRetryOptions>,
-    pub s3_backup_mode: Option<String>,
-    pub s3_configuration: S3DestinationConfiguration,
-    pub processing_configuration: Option<ProcessingConfiguration>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
-    pub vpc_configuration: Option<VpcConfiguration>,
-    pub document_id_options: Option<DocumentIdOptions>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -142,25 +91,6 @@ pub struct AmazonopensearchserviceDestinationDescription {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vpc_configuration_description: Option<VpcConfigurationDescription>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub document_id_options: Option<DocumentIdOptions>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct AmazonopensearchserviceDestinationUpdate {
-    #[serde(rename = "RoleARN")]
-    pub role_arn: Option<String>,
-    #[serde(rename = "DomainARN")]
-    pub domain_arn: Option<String>,
-    pub cluster_endpoint: Option<String>,
-    pub index_name: Option<String>,
-    pub type_name: Option<String>,
-    pub index_rotation_period: Option<String>,
-    pub buffering_hints: Option<AmazonopensearchserviceBufferingHints>,
-    pub retry_options: Option<AmazonopensearchserviceRetryOptions>,
-    pub s3_update: Option<S3DestinationUpdate>,
-    pub processing_configuration: Option<ProcessingConfiguration>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
     pub document_id_options: Option<DocumentIdOptions>,
 }
 
@@ -218,33 +148,6 @@ pub struct CopyCommand {
     pub data_table_columns: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copy_options: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct CreateDeliveryStreamInput {
-    pub delivery_stream_name: String,
-    pub delivery_stream_type: Option<String>,
-    pub direct_put_source_configuration: Option<DirectPutSourceConfiguration>,
-    pub kinesis_stream_source_configuration: Option<KinesisStreamSourceConfiguration>,
-    pub delivery_stream_encryption_configuration_input:
-        Option<DeliveryStreamEncryptionConfigurationInput>,
-    pub s3_destination_configuration: Option<S3DestinationConfiguration>,
-    pub extended_s3_destination_configuration: Option<ExtendedS3DestinationConfiguration>,
-    pub redshift_destination_configuration: Option<RedshiftDestinationConfiguration>,
-    pub elasticsearch_destination_configuration: Option<ElasticsearchDestinationConfiguration>,
-    pub amazonopensearchservice_destination_configuration:
-        Option<AmazonopensearchserviceDestinationConfiguration>,
-    pub splunk_destination_configuration: Option<SplunkDestinationConfiguration>,
-    pub http_endpoint_destination_configuration: Option<HttpEndpointDestinationConfiguration>,
-    pub tags: Option<Vec<Tag>>,
-    pub amazon_open_search_serverless_destination_configuration:
-        Option<AmazonOpenSearchServerlessDestinationConfiguration>,
-    #[serde(rename = "MSKSourceConfiguration")]
-    pub msk_source_configuration: Option<MSKSourceConfiguration>,
-    pub snowflake_destination_configuration: Option<SnowflakeDestinationConfiguration>,
-    pub iceberg_destination_configuration: Option<IcebergDestinationConfiguration>,
-    pub database_source_configuration: Option<DatabaseSourceConfiguration>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -307,24 +210,6 @@ pub struct DatabaseSnapshotInfo {
 pub struct DatabaseSourceAuthenticationConfiguration {
     #[serde(default)]
     pub secrets_manager_configuration: SecretsManagerConfiguration,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DatabaseSourceConfiguration {
-    pub type_: String,
-    pub endpoint: String,
-    pub port: i32,
-    #[serde(rename = "SSLMode")]
-    pub ssl_mode: Option<String>,
-    pub databases: DatabaseList,
-    pub tables: DatabaseTableList,
-    pub columns: Option<DatabaseColumnList>,
-    pub surrogate_keys: Option<Vec<String>>,
-    pub snapshot_watermark_table: String,
-    pub database_source_authentication_configuration: DatabaseSourceAuthenticationConfiguration,
-    #[serde(rename = "DatabaseSourceVPCConfiguration")]
-    pub database_source_vpc_configuration: DatabaseSourceVPCConfiguration,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -429,29 +314,6 @@ pub struct DeliveryStreamEncryptionConfiguration {
     pub failure_description: Option<FailureDescription>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DeliveryStreamEncryptionConfigurationInput {
-    #[serde(rename = "KeyARN")]
-    pub key_arn: Option<String>,
-    pub key_type: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DescribeDeliveryStreamInput {
-    pub delivery_stream_name: String,
-    pub limit: Option<i32>,
-    pub exclusive_start_destination_id: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DescribeDeliveryStreamOutput {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub delivery_stream_description: Option<DeliveryStreamDescription>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Deserializer {
@@ -505,12 +367,6 @@ pub struct DestinationTableConfiguration {
     pub s3_error_output_prefix: Option<String>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DirectPutSourceConfiguration {
-    pub throughput_hint_in_m_bs: i32,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct DirectPutSourceDescription {
@@ -541,27 +397,6 @@ pub struct ElasticsearchBufferingHints {
     pub interval_in_seconds: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size_in_m_bs: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ElasticsearchDestinationConfiguration {
-    #[serde(rename = "RoleARN")]
-    pub role_arn: String,
-    #[serde(rename = "DomainARN")]
-    pub domain_arn: Option<String>,
-    pub cluster_endpoint: Option<String>,
-    pub index_name: String,
-    pub type_name: Option<String>,
-    pub index_rotation_period: Option<String>,
-    pub buffering_hints: Option<ElasticsearchBufferingHints>,
-    pub retry_options: Option<ElasticsearchRetryOptions>,
-    pub s3_backup_mode: Option<String>,
-    pub s3_configuration: S3DestinationConfiguration,
-    pub processing_configuration: Option<ProcessingConfiguration>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
-    pub vpc_configuration: Option<VpcConfiguration>,
-    pub document_id_options: Option<DocumentIdOptions>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -597,25 +432,6 @@ pub struct ElasticsearchDestinationDescription {
     pub document_id_options: Option<DocumentIdOptions>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ElasticsearchDestinationUpdate {
-    #[serde(rename = "RoleARN")]
-    pub role_arn: Option<String>,
-    #[serde(rename = "DomainARN")]
-    pub domain_arn: Option<String>,
-    pub cluster_endpoint: Option<String>,
-    pub index_name: Option<String>,
-    pub type_name: Option<String>,
-    pub index_rotation_period: Option<String>,
-    pub buffering_hints: Option<ElasticsearchBufferingHints>,
-    pub retry_options: Option<ElasticsearchRetryOptions>,
-    pub s3_update: Option<S3DestinationUpdate>,
-    pub processing_configuration: Option<ProcessingConfiguration>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
-    pub document_id_options: Option<DocumentIdOptions>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ElasticsearchRetryOptions {
@@ -633,28 +449,6 @@ pub struct EncryptionConfiguration {
         skip_serializing_if = "Option::is_none"
     )]
     pub kms_encryption_config: Option<KMSEncryptionConfig>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ExtendedS3DestinationConfiguration {
-    #[serde(rename = "RoleARN")]
-    pub role_arn: String,
-    #[serde(rename = "BucketARN")]
-    pub bucket_arn: String,
-    pub prefix: Option<String>,
-    pub error_output_prefix: Option<String>,
-    pub buffering_hints: Option<BufferingHints>,
-    pub compression_format: Option<String>,
-    pub encryption_configuration: Option<EncryptionConfiguration>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
-    pub processing_configuration: Option<ProcessingConfiguration>,
-    pub s3_backup_mode: Option<String>,
-    pub s3_backup_configuration: Option<S3DestinationConfiguration>,
-    pub data_format_conversion_configuration: Option<DataFormatConversionConfiguration>,
-    pub dynamic_partitioning_configuration: Option<DynamicPartitioningConfiguration>,
-    pub file_extension: Option<String>,
-    pub custom_time_zone: Option<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -689,28 +483,6 @@ pub struct ExtendedS3DestinationDescription {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file_extension: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub custom_time_zone: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ExtendedS3DestinationUpdate {
-    #[serde(rename = "RoleARN")]
-    pub role_arn: Option<String>,
-    #[serde(rename = "BucketARN")]
-    pub bucket_arn: Option<String>,
-    pub prefix: Option<String>,
-    pub error_output_prefix: Option<String>,
-    pub buffering_hints: Option<BufferingHints>,
-    pub compression_format: Option<String>,
-    pub encryption_configuration: Option<EncryptionConfiguration>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
-    pub processing_configuration: Option<ProcessingConfiguration>,
-    pub s3_backup_mode: Option<String>,
-    pub s3_backup_update: Option<S3DestinationUpdate>,
-    pub data_format_conversion_configuration: Option<DataFormatConversionConfiguration>,
-    pub dynamic_partitioning_configuration: Option<DynamicPartitioningConfiguration>,
-    pub file_extension: Option<String>,
     pub custom_time_zone: Option<String>,
 }
 
@@ -758,25 +530,6 @@ impl fmt::Debug for HttpEndpointCommonAttribute {
     }
 }
 
-#[derive(Clone, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct HttpEndpointConfiguration {
-    pub url: String,
-    pub name: Option<String>,
-    pub access_key: Option<String>,
-}
-
-impl fmt::Debug for HttpEndpointConfiguration {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("HttpEndpointConfiguration")
-            .field("url", &RedactedMember(true))
-            .field("name", &self.name)
-            .field("access_key", &RedactedMember(self.access_key.is_some()))
-            .finish()
-    }
-}
-
 #[derive(Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct HttpEndpointDescription {
@@ -794,22 +547,6 @@ impl fmt::Debug for HttpEndpointDescription {
             .field("name", &self.name)
             .finish()
     }
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct HttpEndpointDestinationConfiguration {
-    pub endpoint_configuration: HttpEndpointConfiguration,
-    pub buffering_hints: Option<HttpEndpointBufferingHints>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
-    pub request_configuration: Option<HttpEndpointRequestConfiguration>,
-    pub processing_configuration: Option<ProcessingConfiguration>,
-    #[serde(rename = "RoleARN")]
-    pub role_arn: Option<String>,
-    pub retry_options: Option<HttpEndpointRetryOptions>,
-    pub s3_backup_mode: Option<String>,
-    pub s3_configuration: S3DestinationConfiguration,
-    pub secrets_manager_configuration: Option<SecretsManagerConfiguration>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -837,22 +574,6 @@ pub struct HttpEndpointDestinationDescription {
     pub secrets_manager_configuration: Option<SecretsManagerConfiguration>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct HttpEndpointDestinationUpdate {
-    pub endpoint_configuration: Option<HttpEndpointConfiguration>,
-    pub buffering_hints: Option<HttpEndpointBufferingHints>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
-    pub request_configuration: Option<HttpEndpointRequestConfiguration>,
-    pub processing_configuration: Option<ProcessingConfiguration>,
-    #[serde(rename = "RoleARN")]
-    pub role_arn: Option<String>,
-    pub retry_options: Option<HttpEndpointRetryOptions>,
-    pub s3_backup_mode: Option<String>,
-    pub s3_update: Option<S3DestinationUpdate>,
-    pub secrets_manager_configuration: Option<SecretsManagerConfiguration>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct HttpEndpointRequestConfiguration {
@@ -867,24 +588,6 @@ pub struct HttpEndpointRequestConfiguration {
 pub struct HttpEndpointRetryOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub duration_in_seconds: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct IcebergDestinationConfiguration {
-    pub destination_table_configuration_list: Option<Vec<DestinationTableConfiguration>>,
-    pub schema_evolution_configuration: Option<SchemaEvolutionConfiguration>,
-    pub table_creation_configuration: Option<TableCreationConfiguration>,
-    pub buffering_hints: Option<BufferingHints>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
-    pub processing_configuration: Option<ProcessingConfiguration>,
-    pub s3_backup_mode: Option<String>,
-    pub retry_options: Option<RetryOptions>,
-    #[serde(rename = "RoleARN")]
-    pub role_arn: String,
-    pub append_only: Option<bool>,
-    pub catalog_configuration: CatalogConfiguration,
-    pub s3_configuration: S3DestinationConfiguration,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -916,24 +619,6 @@ pub struct IcebergDestinationDescription {
     pub s3_destination_description: Option<S3DestinationDescription>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct IcebergDestinationUpdate {
-    pub destination_table_configuration_list: Option<Vec<DestinationTableConfiguration>>,
-    pub schema_evolution_configuration: Option<SchemaEvolutionConfiguration>,
-    pub table_creation_configuration: Option<TableCreationConfiguration>,
-    pub buffering_hints: Option<BufferingHints>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
-    pub processing_configuration: Option<ProcessingConfiguration>,
-    pub s3_backup_mode: Option<String>,
-    pub retry_options: Option<RetryOptions>,
-    #[serde(rename = "RoleARN")]
-    pub role_arn: Option<String>,
-    pub append_only: Option<bool>,
-    pub catalog_configuration: Option<CatalogConfiguration>,
-    pub s3_configuration: Option<S3DestinationConfiguration>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct InputFormatConfiguration {
@@ -946,15 +631,6 @@ pub struct InputFormatConfiguration {
 pub struct KMSEncryptionConfig {
     #[serde(rename = "AWSKMSKeyARN", default)]
     pub awskms_key_arn: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct KinesisStreamSourceConfiguration {
-    #[serde(rename = "KinesisStreamARN")]
-    pub kinesis_stream_arn: String,
-    #[serde(rename = "RoleARN")]
-    pub role_arn: String,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -1000,16 +676,6 @@ pub struct ListTagsForDeliveryStreamOutput {
     pub tags: Option<Vec<Tag>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub has_more_tags: Option<bool>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct MSKSourceConfiguration {
-    #[serde(rename = "MSKClusterARN")]
-    pub msk_cluster_arn: String,
-    pub topic_name: String,
-    pub authentication_configuration: AuthenticationConfiguration,
-    pub read_from_timestamp: Option<Timestamp>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -1179,51 +845,6 @@ pub struct Record {
     pub data: Blob,
 }
 
-#[derive(Clone, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct RedshiftDestinationConfiguration {
-    #[serde(rename = "RoleARN")]
-    pub role_arn: String,
-    #[serde(rename = "ClusterJDBCURL")]
-    pub cluster_jdbcurl: String,
-    pub copy_command: CopyCommand,
-    pub username: Option<String>,
-    pub password: Option<String>,
-    pub retry_options: Option<RedshiftRetryOptions>,
-    pub s3_configuration: S3DestinationConfiguration,
-    pub processing_configuration: Option<ProcessingConfiguration>,
-    pub s3_backup_mode: Option<String>,
-    pub s3_backup_configuration: Option<S3DestinationConfiguration>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
-    pub secrets_manager_configuration: Option<SecretsManagerConfiguration>,
-}
-
-impl fmt::Debug for RedshiftDestinationConfiguration {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("RedshiftDestinationConfiguration")
-            .field("role_arn", &self.role_arn)
-            .field("cluster_jdbcurl", &self.cluster_jdbcurl)
-            .field("copy_command", &self.copy_command)
-            .field("username", &RedactedMember(self.username.is_some()))
-            .field("password", &RedactedMember(self.password.is_some()))
-            .field("retry_options", &self.retry_options)
-            .field("s3_configuration", &self.s3_configuration)
-            .field("processing_configuration", &self.processing_configuration)
-            .field("s3_backup_mode", &self.s3_backup_mode)
-            .field("s3_backup_configuration", &self.s3_backup_configuration)
-            .field(
-                "cloud_watch_logging_options",
-                &self.cloud_watch_logging_options,
-            )
-            .field(
-                "secrets_manager_configuration",
-                &self.secrets_manager_configuration,
-            )
-            .finish()
-    }
-}
-
 #[derive(Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RedshiftDestinationDescription {
@@ -1279,51 +900,6 @@ impl fmt::Debug for RedshiftDestinationDescription {
     }
 }
 
-#[derive(Clone, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct RedshiftDestinationUpdate {
-    #[serde(rename = "RoleARN")]
-    pub role_arn: Option<String>,
-    #[serde(rename = "ClusterJDBCURL")]
-    pub cluster_jdbcurl: Option<String>,
-    pub copy_command: Option<CopyCommand>,
-    pub username: Option<String>,
-    pub password: Option<String>,
-    pub retry_options: Option<RedshiftRetryOptions>,
-    pub s3_update: Option<S3DestinationUpdate>,
-    pub processing_configuration: Option<ProcessingConfiguration>,
-    pub s3_backup_mode: Option<String>,
-    pub s3_backup_update: Option<S3DestinationUpdate>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
-    pub secrets_manager_configuration: Option<SecretsManagerConfiguration>,
-}
-
-impl fmt::Debug for RedshiftDestinationUpdate {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("RedshiftDestinationUpdate")
-            .field("role_arn", &self.role_arn)
-            .field("cluster_jdbcurl", &self.cluster_jdbcurl)
-            .field("copy_command", &self.copy_command)
-            .field("username", &RedactedMember(self.username.is_some()))
-            .field("password", &RedactedMember(self.password.is_some()))
-            .field("retry_options", &self.retry_options)
-            .field("s3_update", &self.s3_update)
-            .field("processing_configuration", &self.processing_configuration)
-            .field("s3_backup_mode", &self.s3_backup_mode)
-            .field("s3_backup_update", &self.s3_backup_update)
-            .field(
-                "cloud_watch_logging_options",
-                &self.cloud_watch_logging_options,
-            )
-            .field(
-                "secrets_manager_configuration",
-                &self.secrets_manager_configuration,
-            )
-            .finish()
-    }
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RedshiftRetryOptions {
@@ -1336,21 +912,6 @@ pub struct RedshiftRetryOptions {
 pub struct RetryOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub duration_in_seconds: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct S3DestinationConfiguration {
-    #[serde(rename = "RoleARN")]
-    pub role_arn: String,
-    #[serde(rename = "BucketARN")]
-    pub bucket_arn: String,
-    pub prefix: Option<String>,
-    pub error_output_prefix: Option<String>,
-    pub buffering_hints: Option<BufferingHints>,
-    pub compression_format: Option<String>,
-    pub encryption_configuration: Option<EncryptionConfiguration>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -1371,21 +932,6 @@ pub struct S3DestinationDescription {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encryption_configuration: Option<EncryptionConfiguration>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct S3DestinationUpdate {
-    #[serde(rename = "RoleARN")]
-    pub role_arn: Option<String>,
-    #[serde(rename = "BucketARN")]
-    pub bucket_arn: Option<String>,
-    pub prefix: Option<String>,
-    pub error_output_prefix: Option<String>,
-    pub buffering_hints: Option<BufferingHints>,
-    pub compression_format: Option<String>,
-    pub encryption_configuration: Option<EncryptionConfiguration>,
     pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
 }
 
@@ -1440,81 +986,6 @@ pub struct SnowflakeBufferingHints {
     pub size_in_m_bs: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interval_in_seconds: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct SnowflakeDestinationConfiguration {
-    pub account_url: String,
-    pub private_key: Option<String>,
-    pub key_passphrase: Option<String>,
-    pub user: Option<String>,
-    pub database: String,
-    pub schema: String,
-    pub table: String,
-    pub snowflake_role_configuration: Option<SnowflakeRoleConfiguration>,
-    pub data_loading_option: Option<String>,
-    pub meta_data_column_name: Option<String>,
-    pub content_column_name: Option<String>,
-    pub snowflake_vpc_configuration: Option<SnowflakeVpcConfiguration>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
-    pub processing_configuration: Option<ProcessingConfiguration>,
-    #[serde(rename = "RoleARN")]
-    pub role_arn: String,
-    pub retry_options: Option<SnowflakeRetryOptions>,
-    pub s3_backup_mode: Option<String>,
-    pub s3_configuration: S3DestinationConfiguration,
-    pub secrets_manager_configuration: Option<SecretsManagerConfiguration>,
-    pub buffering_hints: Option<SnowflakeBufferingHints>,
-}
-
-impl fmt::Debug for SnowflakeDestinationConfiguration {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("SnowflakeDestinationConfiguration")
-            .field("account_url", &RedactedMember(true))
-            .field("private_key", &RedactedMember(self.private_key.is_some()))
-            .field(
-                "key_passphrase",
-                &RedactedMember(self.key_passphrase.is_some()),
-            )
-            .field("user", &RedactedMember(self.user.is_some()))
-            .field("database", &RedactedMember(true))
-            .field("schema", &RedactedMember(true))
-            .field("table", &RedactedMember(true))
-            .field(
-                "snowflake_role_configuration",
-                &self.snowflake_role_configuration,
-            )
-            .field("data_loading_option", &self.data_loading_option)
-            .field(
-                "meta_data_column_name",
-                &RedactedMember(self.meta_data_column_name.is_some()),
-            )
-            .field(
-                "content_column_name",
-                &RedactedMember(self.content_column_name.is_some()),
-            )
-            .field(
-                "snowflake_vpc_configuration",
-                &self.snowflake_vpc_configuration,
-            )
-            .field(
-                "cloud_watch_logging_options",
-                &self.cloud_watch_logging_options,
-            )
-            .field("processing_configuration", &self.processing_configuration)
-            .field("role_arn", &self.role_arn)
-            .field("retry_options", &self.retry_options)
-            .field("s3_backup_mode", &self.s3_backup_mode)
-            .field("s3_configuration", &self.s3_configuration)
-            .field(
-                "secrets_manager_configuration",
-                &self.secrets_manager_configuration,
-            )
-            .field("buffering_hints", &self.buffering_hints)
-            .finish()
-    }
 }
 
 #[derive(Clone, Default, PartialEq, Serialize)]
@@ -1605,76 +1076,6 @@ impl fmt::Debug for SnowflakeDestinationDescription {
     }
 }
 
-#[derive(Clone, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct SnowflakeDestinationUpdate {
-    pub account_url: Option<String>,
-    pub private_key: Option<String>,
-    pub key_passphrase: Option<String>,
-    pub user: Option<String>,
-    pub database: Option<String>,
-    pub schema: Option<String>,
-    pub table: Option<String>,
-    pub snowflake_role_configuration: Option<SnowflakeRoleConfiguration>,
-    pub data_loading_option: Option<String>,
-    pub meta_data_column_name: Option<String>,
-    pub content_column_name: Option<String>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
-    pub processing_configuration: Option<ProcessingConfiguration>,
-    #[serde(rename = "RoleARN")]
-    pub role_arn: Option<String>,
-    pub retry_options: Option<SnowflakeRetryOptions>,
-    pub s3_backup_mode: Option<String>,
-    pub s3_update: Option<S3DestinationUpdate>,
-    pub secrets_manager_configuration: Option<SecretsManagerConfiguration>,
-    pub buffering_hints: Option<SnowflakeBufferingHints>,
-}
-
-impl fmt::Debug for SnowflakeDestinationUpdate {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("SnowflakeDestinationUpdate")
-            .field("account_url", &RedactedMember(self.account_url.is_some()))
-            .field("private_key", &RedactedMember(self.private_key.is_some()))
-            .field(
-                "key_passphrase",
-                &RedactedMember(self.key_passphrase.is_some()),
-            )
-            .field("user", &RedactedMember(self.user.is_some()))
-            .field("database", &RedactedMember(self.database.is_some()))
-            .field("schema", &RedactedMember(self.schema.is_some()))
-            .field("table", &RedactedMember(self.table.is_some()))
-            .field(
-                "snowflake_role_configuration",
-                &self.snowflake_role_configuration,
-            )
-            .field("data_loading_option", &self.data_loading_option)
-            .field(
-                "meta_data_column_name",
-                &RedactedMember(self.meta_data_column_name.is_some()),
-            )
-            .field(
-                "content_column_name",
-                &RedactedMember(self.content_column_name.is_some()),
-            )
-            .field(
-                "cloud_watch_logging_options",
-                &self.cloud_watch_logging_options,
-            )
-            .field("processing_configuration", &self.processing_configuration)
-            .field("role_arn", &self.role_arn)
-            .field("retry_options", &self.retry_options)
-            .field("s3_backup_mode", &self.s3_backup_mode)
-            .field("s3_update", &self.s3_update)
-            .field(
-                "secrets_manager_configuration",
-                &self.secrets_manager_configuration,
-            )
-            .field("buffering_hints", &self.buffering_hints)
-            .finish()
-    }
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct SnowflakeRetryOptions {
@@ -1745,26 +1146,6 @@ pub struct SplunkBufferingHints {
     pub size_in_m_bs: Option<i32>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct SplunkDestinationConfiguration {
-    #[serde(rename = "HECEndpoint")]
-    pub hec_endpoint: String,
-    #[serde(rename = "HECEndpointType")]
-    pub hec_endpoint_type: String,
-    #[serde(rename = "HECToken")]
-    pub hec_token: Option<String>,
-    #[serde(rename = "HECAcknowledgmentTimeoutInSeconds")]
-    pub hec_acknowledgment_timeout_in_seconds: Option<i32>,
-    pub retry_options: Option<SplunkRetryOptions>,
-    pub s3_backup_mode: Option<String>,
-    pub s3_configuration: S3DestinationConfiguration,
-    pub processing_configuration: Option<ProcessingConfiguration>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
-    pub buffering_hints: Option<SplunkBufferingHints>,
-    pub secrets_manager_configuration: Option<SecretsManagerConfiguration>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct SplunkDestinationDescription {
@@ -1792,26 +1173,6 @@ pub struct SplunkDestinationDescription {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub buffering_hints: Option<SplunkBufferingHints>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub secrets_manager_configuration: Option<SecretsManagerConfiguration>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct SplunkDestinationUpdate {
-    #[serde(rename = "HECEndpoint")]
-    pub hec_endpoint: Option<String>,
-    #[serde(rename = "HECEndpointType")]
-    pub hec_endpoint_type: Option<String>,
-    #[serde(rename = "HECToken")]
-    pub hec_token: Option<String>,
-    #[serde(rename = "HECAcknowledgmentTimeoutInSeconds")]
-    pub hec_acknowledgment_timeout_in_seconds: Option<i32>,
-    pub retry_options: Option<SplunkRetryOptions>,
-    pub s3_backup_mode: Option<String>,
-    pub s3_update: Option<S3DestinationUpdate>,
-    pub processing_configuration: Option<ProcessingConfiguration>,
-    pub cloud_watch_logging_options: Option<CloudWatchLoggingOptions>,
-    pub buffering_hints: Option<SplunkBufferingHints>,
     pub secrets_manager_configuration: Option<SecretsManagerConfiguration>,
 }
 
@@ -1844,60 +1205,9 @@ impl From<Tag> for (String, String) {
     }
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagDeliveryStreamInput {
-    pub delivery_stream_name: String,
-    pub tags: Vec<Tag>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagDeliveryStreamOutput {}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagDeliveryStreamInput {
-    pub delivery_stream_name: String,
-    pub tag_keys: Vec<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagDeliveryStreamOutput {}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UpdateDestinationInput {
-    pub delivery_stream_name: String,
-    pub current_delivery_stream_version_id: String,
-    pub destination_id: String,
-    pub s3_destination_update: Option<S3DestinationUpdate>,
-    pub extended_s3_destination_update: Option<ExtendedS3DestinationUpdate>,
-    pub redshift_destination_update: Option<RedshiftDestinationUpdate>,
-    pub elasticsearch_destination_update: Option<ElasticsearchDestinationUpdate>,
-    pub amazonopensearchservice_destination_update:
-        Option<AmazonopensearchserviceDestinationUpdate>,
-    pub splunk_destination_update: Option<SplunkDestinationUpdate>,
-    pub http_endpoint_destination_update: Option<HttpEndpointDestinationUpdate>,
-    pub amazon_open_search_serverless_destination_update:
-        Option<AmazonOpenSearchServerlessDestinationUpdate>,
-    pub snowflake_destination_update: Option<SnowflakeDestinationUpdate>,
-    pub iceberg_destination_update: Option<IcebergDestinationUpdate>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct UpdateDestinationOutput {}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct VpcConfiguration {
-    pub subnet_ids: Vec<String>,
-    #[serde(rename = "RoleARN")]
-    pub role_arn: String,
-    pub security_group_ids: Vec<String>,
-}
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -1912,14 +1222,8 @@ pub struct VpcConfigurationDescription {
     pub vpc_id: Option<String>,
 }
 
-impl Input for CreateDeliveryStreamInput {
-    const SHAPE: &'static str = "CreateDeliveryStreamInput";
-}
 impl Input for DeleteDeliveryStreamInput {
     const SHAPE: &'static str = "DeleteDeliveryStreamInput";
-}
-impl Input for DescribeDeliveryStreamInput {
-    const SHAPE: &'static str = "DescribeDeliveryStreamInput";
 }
 impl Input for ListDeliveryStreamsInput {
     const SHAPE: &'static str = "ListDeliveryStreamsInput";
@@ -1933,23 +1237,11 @@ impl Input for PutRecordBatchInput {
 impl Input for PutRecordInput {
     const SHAPE: &'static str = "PutRecordInput";
 }
-impl Input for TagDeliveryStreamInput {
-    const SHAPE: &'static str = "TagDeliveryStreamInput";
-}
-impl Input for UntagDeliveryStreamInput {
-    const SHAPE: &'static str = "UntagDeliveryStreamInput";
-}
-impl Input for UpdateDestinationInput {
-    const SHAPE: &'static str = "UpdateDestinationInput";
-}
 impl Output for CreateDeliveryStreamOutput {
     const SHAPE: &'static str = "CreateDeliveryStreamOutput";
 }
 impl Output for DeleteDeliveryStreamOutput {
     const SHAPE: &'static str = "DeleteDeliveryStreamOutput";
-}
-impl Output for DescribeDeliveryStreamOutput {
-    const SHAPE: &'static str = "DescribeDeliveryStreamOutput";
 }
 impl Output for ListDeliveryStreamsOutput {
     const SHAPE: &'static str = "ListDeliveryStreamsOutput";
@@ -1962,12 +1254,6 @@ impl Output for PutRecordBatchOutput {
 }
 impl Output for PutRecordOutput {
     const SHAPE: &'static str = "PutRecordOutput";
-}
-impl Output for TagDeliveryStreamOutput {
-    const SHAPE: &'static str = "TagDeliveryStreamOutput";
-}
-impl Output for UntagDeliveryStreamOutput {
-    const SHAPE: &'static str = "UntagDeliveryStreamOutput";
 }
 impl Output for UpdateDestinationOutput {
     const SHAPE: &'static str = "UpdateDestinationOutput";

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use hearth_aws_protocol::model::{Input, Output};
-use hearth_aws_protocol::types::{Blob, RedactedMember, Timestamp};
+use hearth_aws_protocol::types::{RedactedMember, Timestamp};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, PartialEq, Serialize)]
@@ -82,27 +82,6 @@ pub struct AddUserToGroupRequest {
     pub user_name: String,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct AttachGroupPolicyRequest {
-    pub group_name: String,
-    pub policy_arn: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct AttachRolePolicyRequest {
-    pub role_name: String,
-    pub policy_arn: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct AttachUserPolicyRequest {
-    pub user_name: String,
-    pub policy_arn: String,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AttachedPermissionsBoundary {
@@ -110,15 +89,6 @@ pub struct AttachedPermissionsBoundary {
     pub permissions_boundary_type: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub permissions_boundary_arn: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct AttachedPolicy {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub policy_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub policy_arn: Option<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -272,21 +242,6 @@ pub struct CreateServiceLinkedRoleResponse {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct CreateServiceSpecificCredentialRequest {
-    pub user_name: String,
-    pub service_name: String,
-    pub credential_age_days: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct CreateServiceSpecificCredentialResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub service_specific_credential: Option<ServiceSpecificCredential>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct CreateUserRequest {
     pub path: Option<String>,
     pub user_name: String,
@@ -310,21 +265,8 @@ pub struct DeleteAccessKeyRequest {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct DeleteGroupPolicyRequest {
-    pub group_name: String,
-    pub policy_name: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct DeleteGroupRequest {
     pub group_name: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DeleteLoginProfileRequest {
-    pub user_name: Option<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -349,19 +291,6 @@ pub struct DeletePolicyVersionRequest {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct DeleteRolePermissionsBoundaryRequest {
-    pub role_name: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DeleteRolePolicyRequest {
-    pub role_name: String,
-    pub policy_name: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct DeleteRoleRequest {
     pub role_name: String,
 }
@@ -381,26 +310,6 @@ pub struct DeleteServiceLinkedRoleResponse {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct DeleteServiceSpecificCredentialRequest {
-    pub user_name: Option<String>,
-    pub service_specific_credential_id: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DeleteUserPermissionsBoundaryRequest {
-    pub user_name: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DeleteUserPolicyRequest {
-    pub user_name: String,
-    pub policy_name: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct DeleteUserRequest {
     pub user_name: String,
 }
@@ -412,27 +321,6 @@ pub struct DeletionTaskFailureReasonType {
     pub reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role_usage_list: Option<Vec<RoleUsageType>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DetachGroupPolicyRequest {
-    pub group_name: String,
-    pub policy_arn: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DetachRolePolicyRequest {
-    pub role_name: String,
-    pub policy_arn: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DetachUserPolicyRequest {
-    pub user_name: String,
-    pub policy_arn: String,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -475,24 +363,6 @@ pub struct GetAccessKeyLastUsedResponse {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct GetGroupPolicyRequest {
-    pub group_name: String,
-    pub policy_name: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct GetGroupPolicyResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub group_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub policy_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub policy_document: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct GetGroupRequest {
     pub group_name: String,
     pub marker: Option<String>,
@@ -510,19 +380,6 @@ pub struct GetGroupResponse {
     pub is_truncated: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub marker: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct GetLoginProfileRequest {
-    pub user_name: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct GetLoginProfileResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub login_profile: Option<LoginProfile>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -582,24 +439,6 @@ pub struct GetPolicyVersionResponse {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct GetRolePolicyRequest {
-    pub role_name: String,
-    pub policy_name: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct GetRolePolicyResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub role_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub policy_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub policy_document: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct GetRoleRequest {
     pub role_name: String,
 }
@@ -624,24 +463,6 @@ pub struct GetServiceLinkedRoleDeletionStatusResponse {
     pub status: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<DeletionTaskFailureReasonType>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct GetUserPolicyRequest {
-    pub user_name: String,
-    pub policy_name: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct GetUserPolicyResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub policy_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub policy_document: Option<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -720,66 +541,6 @@ pub struct ListAccessKeysResponse {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct ListAttachedGroupPoliciesRequest {
-    pub group_name: String,
-    pub path_prefix: Option<String>,
-    pub marker: Option<String>,
-    pub max_items: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListAttachedGroupPoliciesResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub attached_policies: Option<Vec<AttachedPolicy>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub is_truncated: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub marker: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListAttachedRolePoliciesRequest {
-    pub role_name: String,
-    pub path_prefix: Option<String>,
-    pub marker: Option<String>,
-    pub max_items: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListAttachedRolePoliciesResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub attached_policies: Option<Vec<AttachedPolicy>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub is_truncated: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub marker: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListAttachedUserPoliciesRequest {
-    pub user_name: String,
-    pub path_prefix: Option<String>,
-    pub marker: Option<String>,
-    pub max_items: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListAttachedUserPoliciesResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub attached_policies: Option<Vec<AttachedPolicy>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub is_truncated: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub marker: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct ListEntitiesForPolicyRequest {
     pub policy_arn: String,
     pub entity_filter: Option<String>,
@@ -798,25 +559,6 @@ pub struct ListEntitiesForPolicyResponse {
     pub policy_users: Option<Vec<PolicyUser>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy_roles: Option<Vec<PolicyRole>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub is_truncated: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub marker: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListGroupPoliciesRequest {
-    pub group_name: String,
-    pub marker: Option<String>,
-    pub max_items: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListGroupPoliciesResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub policy_names: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_truncated: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -882,45 +624,6 @@ pub struct ListInstanceProfilesForRoleResponse {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct ListMFADevicesRequest {
-    pub user_name: Option<String>,
-    pub marker: Option<String>,
-    pub max_items: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListMFADevicesResponse {
-    #[serde(rename = "MFADevices", skip_serializing_if = "Option::is_none")]
-    pub mfa_devices: Option<Vec<MFADevice>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub is_truncated: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub marker: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListOpenIDConnectProviderTagsRequest {
-    #[serde(rename = "OpenIDConnectProviderArn")]
-    pub open_id_connect_provider_arn: String,
-    pub marker: Option<String>,
-    pub max_items: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListOpenIDConnectProviderTagsResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<Vec<Tag>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub is_truncated: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub marker: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct ListOpenIDConnectProvidersRequest {}
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -957,25 +660,6 @@ pub struct ListPoliciesResponse {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct ListPolicyTagsRequest {
-    pub policy_arn: String,
-    pub marker: Option<String>,
-    pub max_items: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListPolicyTagsResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<Vec<Tag>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub is_truncated: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub marker: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct ListPolicyVersionsRequest {
     pub policy_arn: String,
     pub marker: Option<String>,
@@ -987,44 +671,6 @@ pub struct ListPolicyVersionsRequest {
 pub struct ListPolicyVersionsResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub versions: Option<Vec<PolicyVersion>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub is_truncated: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub marker: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListRolePoliciesRequest {
-    pub role_name: String,
-    pub marker: Option<String>,
-    pub max_items: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListRolePoliciesResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub policy_names: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub is_truncated: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub marker: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListRoleTagsRequest {
-    pub role_name: String,
-    pub marker: Option<String>,
-    pub max_items: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListRoleTagsResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<Vec<Tag>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_truncated: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -1052,103 +698,6 @@ pub struct ListRolesResponse {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct ListSSHPublicKeysRequest {
-    pub user_name: Option<String>,
-    pub marker: Option<String>,
-    pub max_items: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListSSHPublicKeysResponse {
-    #[serde(rename = "SSHPublicKeys", skip_serializing_if = "Option::is_none")]
-    pub ssh_public_keys: Option<Vec<SSHPublicKeyMetadata>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub is_truncated: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub marker: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListServiceSpecificCredentialsRequest {
-    pub user_name: Option<String>,
-    pub service_name: Option<String>,
-    pub all_users: Option<bool>,
-    pub marker: Option<String>,
-    pub max_items: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListServiceSpecificCredentialsResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub service_specific_credentials: Option<Vec<ServiceSpecificCredentialMetadata>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub marker: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub is_truncated: Option<bool>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListSigningCertificatesRequest {
-    pub user_name: Option<String>,
-    pub marker: Option<String>,
-    pub max_items: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListSigningCertificatesResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub certificates: Option<Vec<SigningCertificate>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub is_truncated: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub marker: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListUserPoliciesRequest {
-    pub user_name: String,
-    pub marker: Option<String>,
-    pub max_items: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListUserPoliciesResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub policy_names: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub is_truncated: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub marker: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListUserTagsRequest {
-    pub user_name: String,
-    pub marker: Option<String>,
-    pub max_items: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListUserTagsResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<Vec<Tag>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub is_truncated: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub marker: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct ListUsersRequest {
     pub path_prefix: Option<String>,
     pub marker: Option<String>,
@@ -1164,49 +713,6 @@ pub struct ListUsersResponse {
     pub is_truncated: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub marker: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListVirtualMFADevicesRequest {
-    pub assignment_status: Option<String>,
-    pub marker: Option<String>,
-    pub max_items: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListVirtualMFADevicesResponse {
-    #[serde(rename = "VirtualMFADevices", skip_serializing_if = "Option::is_none")]
-    pub virtual_mfa_devices: Option<Vec<VirtualMFADevice>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub is_truncated: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub marker: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct LoginProfile {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub create_date: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub password_reset_required: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_signin_session_duration: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct MFADevice {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub serial_number: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub enable_date: Option<Timestamp>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -1326,44 +832,6 @@ pub struct Position {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct PutGroupPolicyRequest {
-    pub group_name: String,
-    pub policy_name: String,
-    pub policy_document: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct PutRolePermissionsBoundaryRequest {
-    pub role_name: String,
-    pub permissions_boundary: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct PutRolePolicyRequest {
-    pub role_name: String,
-    pub policy_name: String,
-    pub policy_document: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct PutUserPermissionsBoundaryRequest {
-    pub user_name: String,
-    pub permissions_boundary: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct PutUserPolicyRequest {
-    pub user_name: String,
-    pub policy_name: String,
-    pub policy_document: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct RemoveClientIDFromOpenIDConnectProviderRequest {
     #[serde(rename = "OpenIDConnectProviderArn")]
     pub open_id_connect_provider_arn: String,
@@ -1376,20 +844,6 @@ pub struct RemoveClientIDFromOpenIDConnectProviderRequest {
 pub struct RemoveUserFromGroupRequest {
     pub group_name: String,
     pub user_name: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ResetServiceSpecificCredentialRequest {
-    pub user_name: Option<String>,
-    pub service_specific_credential_id: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ResetServiceSpecificCredentialResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub service_specific_credential: Option<ServiceSpecificCredential>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -1458,112 +912,11 @@ pub struct RoleUsageType {
     pub resources: Option<Vec<String>>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct SSHPublicKeyMetadata {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_name: Option<String>,
-    #[serde(rename = "SSHPublicKeyId", skip_serializing_if = "Option::is_none")]
-    pub ssh_public_key_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub status: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub upload_date: Option<Timestamp>,
-}
-
-#[derive(Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ServiceSpecificCredential {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub create_date: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub expiration_date: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub service_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub service_user_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub service_password: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub service_credential_alias: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub service_credential_secret: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub service_specific_credential_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub status: Option<String>,
-}
-
-impl fmt::Debug for ServiceSpecificCredential {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("ServiceSpecificCredential")
-            .field("create_date", &self.create_date)
-            .field("expiration_date", &self.expiration_date)
-            .field("service_name", &self.service_name)
-            .field("service_user_name", &self.service_user_name)
-            .field(
-                "service_password",
-                &RedactedMember(self.service_password.is_some()),
-            )
-            .field("service_credential_alias", &self.service_credential_alias)
-            .field(
-                "service_credential_secret",
-                &RedactedMember(self.service_credential_secret.is_some()),
-            )
-            .field(
-                "service_specific_credential_id",
-                &self.service_specific_credential_id,
-            )
-            .field("user_name", &self.user_name)
-            .field("status", &self.status)
-            .finish()
-    }
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ServiceSpecificCredentialMetadata {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub status: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub service_user_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub service_credential_alias: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub create_date: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub expiration_date: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub service_specific_credential_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub service_name: Option<String>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct SetDefaultPolicyVersionRequest {
     pub policy_arn: String,
     pub version_id: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct SigningCertificate {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub certificate_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub certificate_body: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub status: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub upload_date: Option<Timestamp>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -1651,64 +1004,6 @@ impl From<Tag> for (String, String) {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct TagOpenIDConnectProviderRequest {
-    #[serde(rename = "OpenIDConnectProviderArn")]
-    pub open_id_connect_provider_arn: String,
-    pub tags: Vec<Tag>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagPolicyRequest {
-    pub policy_arn: String,
-    pub tags: Vec<Tag>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagRoleRequest {
-    pub role_name: String,
-    pub tags: Vec<Tag>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagUserRequest {
-    pub user_name: String,
-    pub tags: Vec<Tag>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagOpenIDConnectProviderRequest {
-    #[serde(rename = "OpenIDConnectProviderArn")]
-    pub open_id_connect_provider_arn: String,
-    pub tag_keys: Vec<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagPolicyRequest {
-    pub policy_arn: String,
-    pub tag_keys: Vec<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagRoleRequest {
-    pub role_name: String,
-    pub tag_keys: Vec<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagUserRequest {
-    pub user_name: String,
-    pub tag_keys: Vec<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct UpdateAccessKeyRequest {
     pub user_name: Option<String>,
     pub access_key_id: String,
@@ -1758,14 +1053,6 @@ pub struct UpdateRoleRequest {
 #[serde(rename_all = "PascalCase")]
 pub struct UpdateRoleResponse {}
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UpdateServiceSpecificCredentialRequest {
-    pub user_name: Option<String>,
-    pub service_specific_credential_id: String,
-    pub status: String,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct User {
@@ -1787,54 +1074,11 @@ pub struct User {
     pub tags: Option<Vec<Tag>>,
 }
 
-#[derive(Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct VirtualMFADevice {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub serial_number: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub base32_string_seed: Option<Blob>,
-    #[serde(rename = "QRCodePNG", skip_serializing_if = "Option::is_none")]
-    pub qr_code_png: Option<Blob>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user: Option<User>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub enable_date: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<Vec<Tag>>,
-}
-
-impl fmt::Debug for VirtualMFADevice {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("VirtualMFADevice")
-            .field("serial_number", &self.serial_number)
-            .field(
-                "base32_string_seed",
-                &RedactedMember(self.base32_string_seed.is_some()),
-            )
-            .field("qr_code_png", &RedactedMember(self.qr_code_png.is_some()))
-            .field("user", &self.user)
-            .field("enable_date", &self.enable_date)
-            .field("tags", &self.tags)
-            .finish()
-    }
-}
-
 impl Input for AddClientIDToOpenIDConnectProviderRequest {
     const SHAPE: &'static str = "AddClientIDToOpenIDConnectProviderRequest";
 }
 impl Input for AddUserToGroupRequest {
     const SHAPE: &'static str = "AddUserToGroupRequest";
-}
-impl Input for AttachGroupPolicyRequest {
-    const SHAPE: &'static str = "AttachGroupPolicyRequest";
-}
-impl Input for AttachRolePolicyRequest {
-    const SHAPE: &'static str = "AttachRolePolicyRequest";
-}
-impl Input for AttachUserPolicyRequest {
-    const SHAPE: &'static str = "AttachUserPolicyRequest";
 }
 impl Input for CreateAccessKeyRequest {
     const SHAPE: &'static str = "CreateAccessKeyRequest";
@@ -1857,23 +1101,14 @@ impl Input for CreateRoleRequest {
 impl Input for CreateServiceLinkedRoleRequest {
     const SHAPE: &'static str = "CreateServiceLinkedRoleRequest";
 }
-impl Input for CreateServiceSpecificCredentialRequest {
-    const SHAPE: &'static str = "CreateServiceSpecificCredentialRequest";
-}
 impl Input for CreateUserRequest {
     const SHAPE: &'static str = "CreateUserRequest";
 }
 impl Input for DeleteAccessKeyRequest {
     const SHAPE: &'static str = "DeleteAccessKeyRequest";
 }
-impl Input for DeleteGroupPolicyRequest {
-    const SHAPE: &'static str = "DeleteGroupPolicyRequest";
-}
 impl Input for DeleteGroupRequest {
     const SHAPE: &'static str = "DeleteGroupRequest";
-}
-impl Input for DeleteLoginProfileRequest {
-    const SHAPE: &'static str = "DeleteLoginProfileRequest";
 }
 impl Input for DeleteOpenIDConnectProviderRequest {
     const SHAPE: &'static str = "DeleteOpenIDConnectProviderRequest";
@@ -1884,50 +1119,20 @@ impl Input for DeletePolicyRequest {
 impl Input for DeletePolicyVersionRequest {
     const SHAPE: &'static str = "DeletePolicyVersionRequest";
 }
-impl Input for DeleteRolePermissionsBoundaryRequest {
-    const SHAPE: &'static str = "DeleteRolePermissionsBoundaryRequest";
-}
-impl Input for DeleteRolePolicyRequest {
-    const SHAPE: &'static str = "DeleteRolePolicyRequest";
-}
 impl Input for DeleteRoleRequest {
     const SHAPE: &'static str = "DeleteRoleRequest";
 }
 impl Input for DeleteServiceLinkedRoleRequest {
     const SHAPE: &'static str = "DeleteServiceLinkedRoleRequest";
 }
-impl Input for DeleteServiceSpecificCredentialRequest {
-    const SHAPE: &'static str = "DeleteServiceSpecificCredentialRequest";
-}
-impl Input for DeleteUserPermissionsBoundaryRequest {
-    const SHAPE: &'static str = "DeleteUserPermissionsBoundaryRequest";
-}
-impl Input for DeleteUserPolicyRequest {
-    const SHAPE: &'static str = "DeleteUserPolicyRequest";
-}
 impl Input for DeleteUserRequest {
     const SHAPE: &'static str = "DeleteUserRequest";
-}
-impl Input for DetachGroupPolicyRequest {
-    const SHAPE: &'static str = "DetachGroupPolicyRequest";
-}
-impl Input for DetachRolePolicyRequest {
-    const SHAPE: &'static str = "DetachRolePolicyRequest";
-}
-impl Input for DetachUserPolicyRequest {
-    const SHAPE: &'static str = "DetachUserPolicyRequest";
 }
 impl Input for GetAccessKeyLastUsedRequest {
     const SHAPE: &'static str = "GetAccessKeyLastUsedRequest";
 }
-impl Input for GetGroupPolicyRequest {
-    const SHAPE: &'static str = "GetGroupPolicyRequest";
-}
 impl Input for GetGroupRequest {
     const SHAPE: &'static str = "GetGroupRequest";
-}
-impl Input for GetLoginProfileRequest {
-    const SHAPE: &'static str = "GetLoginProfileRequest";
 }
 impl Input for GetOpenIDConnectProviderRequest {
     const SHAPE: &'static str = "GetOpenIDConnectProviderRequest";
@@ -1938,17 +1143,11 @@ impl Input for GetPolicyRequest {
 impl Input for GetPolicyVersionRequest {
     const SHAPE: &'static str = "GetPolicyVersionRequest";
 }
-impl Input for GetRolePolicyRequest {
-    const SHAPE: &'static str = "GetRolePolicyRequest";
-}
 impl Input for GetRoleRequest {
     const SHAPE: &'static str = "GetRoleRequest";
 }
 impl Input for GetServiceLinkedRoleDeletionStatusRequest {
     const SHAPE: &'static str = "GetServiceLinkedRoleDeletionStatusRequest";
-}
-impl Input for GetUserPolicyRequest {
-    const SHAPE: &'static str = "GetUserPolicyRequest";
 }
 impl Input for GetUserRequest {
     const SHAPE: &'static str = "GetUserRequest";
@@ -1956,20 +1155,8 @@ impl Input for GetUserRequest {
 impl Input for ListAccessKeysRequest {
     const SHAPE: &'static str = "ListAccessKeysRequest";
 }
-impl Input for ListAttachedGroupPoliciesRequest {
-    const SHAPE: &'static str = "ListAttachedGroupPoliciesRequest";
-}
-impl Input for ListAttachedRolePoliciesRequest {
-    const SHAPE: &'static str = "ListAttachedRolePoliciesRequest";
-}
-impl Input for ListAttachedUserPoliciesRequest {
-    const SHAPE: &'static str = "ListAttachedUserPoliciesRequest";
-}
 impl Input for ListEntitiesForPolicyRequest {
     const SHAPE: &'static str = "ListEntitiesForPolicyRequest";
-}
-impl Input for ListGroupPoliciesRequest {
-    const SHAPE: &'static str = "ListGroupPoliciesRequest";
 }
 impl Input for ListGroupsForUserRequest {
     const SHAPE: &'static str = "ListGroupsForUserRequest";
@@ -1980,77 +1167,26 @@ impl Input for ListGroupsRequest {
 impl Input for ListInstanceProfilesForRoleRequest {
     const SHAPE: &'static str = "ListInstanceProfilesForRoleRequest";
 }
-impl Input for ListMFADevicesRequest {
-    const SHAPE: &'static str = "ListMFADevicesRequest";
-}
-impl Input for ListOpenIDConnectProviderTagsRequest {
-    const SHAPE: &'static str = "ListOpenIDConnectProviderTagsRequest";
-}
 impl Input for ListOpenIDConnectProvidersRequest {
     const SHAPE: &'static str = "ListOpenIDConnectProvidersRequest";
 }
 impl Input for ListPoliciesRequest {
     const SHAPE: &'static str = "ListPoliciesRequest";
 }
-impl Input for ListPolicyTagsRequest {
-    const SHAPE: &'static str = "ListPolicyTagsRequest";
-}
 impl Input for ListPolicyVersionsRequest {
     const SHAPE: &'static str = "ListPolicyVersionsRequest";
-}
-impl Input for ListRolePoliciesRequest {
-    const SHAPE: &'static str = "ListRolePoliciesRequest";
-}
-impl Input for ListRoleTagsRequest {
-    const SHAPE: &'static str = "ListRoleTagsRequest";
 }
 impl Input for ListRolesRequest {
     const SHAPE: &'static str = "ListRolesRequest";
 }
-impl Input for ListSSHPublicKeysRequest {
-    const SHAPE: &'static str = "ListSSHPublicKeysRequest";
-}
-impl Input for ListServiceSpecificCredentialsRequest {
-    const SHAPE: &'static str = "ListServiceSpecificCredentialsRequest";
-}
-impl Input for ListSigningCertificatesRequest {
-    const SHAPE: &'static str = "ListSigningCertificatesRequest";
-}
-impl Input for ListUserPoliciesRequest {
-    const SHAPE: &'static str = "ListUserPoliciesRequest";
-}
-impl Input for ListUserTagsRequest {
-    const SHAPE: &'static str = "ListUserTagsRequest";
-}
 impl Input for ListUsersRequest {
     const SHAPE: &'static str = "ListUsersRequest";
-}
-impl Input for ListVirtualMFADevicesRequest {
-    const SHAPE: &'static str = "ListVirtualMFADevicesRequest";
-}
-impl Input for PutGroupPolicyRequest {
-    const SHAPE: &'static str = "PutGroupPolicyRequest";
-}
-impl Input for PutRolePermissionsBoundaryRequest {
-    const SHAPE: &'static str = "PutRolePermissionsBoundaryRequest";
-}
-impl Input for PutRolePolicyRequest {
-    const SHAPE: &'static str = "PutRolePolicyRequest";
-}
-impl Input for PutUserPermissionsBoundaryRequest {
-    const SHAPE: &'static str = "PutUserPermissionsBoundaryRequest";
-}
-impl Input for PutUserPolicyRequest {
-    const SHAPE: &'static str = "PutUserPolicyRequest";
 }
 impl Input for RemoveClientIDFromOpenIDConnectProviderRequest {
     const SHAPE: &'static str = "RemoveClientIDFromOpenIDConnectProviderRequest";
 }
 impl Input for RemoveUserFromGroupRequest {
     const SHAPE: &'static str = "RemoveUserFromGroupRequest";
-}
-impl Input for ResetServiceSpecificCredentialRequest {
-    const SHAPE: &'static str = "ResetServiceSpecificCredentialRequest";
 }
 impl Input for SetDefaultPolicyVersionRequest {
     const SHAPE: &'static str = "SetDefaultPolicyVersionRequest";
@@ -2060,30 +1196,6 @@ impl Input for SimulateCustomPolicyRequest {
 }
 impl Input for SimulatePrincipalPolicyRequest {
     const SHAPE: &'static str = "SimulatePrincipalPolicyRequest";
-}
-impl Input for TagOpenIDConnectProviderRequest {
-    const SHAPE: &'static str = "TagOpenIDConnectProviderRequest";
-}
-impl Input for TagPolicyRequest {
-    const SHAPE: &'static str = "TagPolicyRequest";
-}
-impl Input for TagRoleRequest {
-    const SHAPE: &'static str = "TagRoleRequest";
-}
-impl Input for TagUserRequest {
-    const SHAPE: &'static str = "TagUserRequest";
-}
-impl Input for UntagOpenIDConnectProviderRequest {
-    const SHAPE: &'static str = "UntagOpenIDConnectProviderRequest";
-}
-impl Input for UntagPolicyRequest {
-    const SHAPE: &'static str = "UntagPolicyRequest";
-}
-impl Input for UntagRoleRequest {
-    const SHAPE: &'static str = "UntagRoleRequest";
-}
-impl Input for UntagUserRequest {
-    const SHAPE: &'static str = "UntagUserRequest";
 }
 impl Input for UpdateAccessKeyRequest {
     const SHAPE: &'static str = "UpdateAccessKeyRequest";
@@ -2099,9 +1211,6 @@ impl Input for UpdateRoleDescriptionRequest {
 }
 impl Input for UpdateRoleRequest {
     const SHAPE: &'static str = "UpdateRoleRequest";
-}
-impl Input for UpdateServiceSpecificCredentialRequest {
-    const SHAPE: &'static str = "UpdateServiceSpecificCredentialRequest";
 }
 impl Output for CreateAccessKeyResponse {
     const SHAPE: &'static str = "CreateAccessKeyResponse";
@@ -2124,9 +1233,6 @@ impl Output for CreateRoleResponse {
 impl Output for CreateServiceLinkedRoleResponse {
     const SHAPE: &'static str = "CreateServiceLinkedRoleResponse";
 }
-impl Output for CreateServiceSpecificCredentialResponse {
-    const SHAPE: &'static str = "CreateServiceSpecificCredentialResponse";
-}
 impl Output for CreateUserResponse {
     const SHAPE: &'static str = "CreateUserResponse";
 }
@@ -2136,14 +1242,8 @@ impl Output for DeleteServiceLinkedRoleResponse {
 impl Output for GetAccessKeyLastUsedResponse {
     const SHAPE: &'static str = "GetAccessKeyLastUsedResponse";
 }
-impl Output for GetGroupPolicyResponse {
-    const SHAPE: &'static str = "GetGroupPolicyResponse";
-}
 impl Output for GetGroupResponse {
     const SHAPE: &'static str = "GetGroupResponse";
-}
-impl Output for GetLoginProfileResponse {
-    const SHAPE: &'static str = "GetLoginProfileResponse";
 }
 impl Output for GetOpenIDConnectProviderResponse {
     const SHAPE: &'static str = "GetOpenIDConnectProviderResponse";
@@ -2154,17 +1254,11 @@ impl Output for GetPolicyResponse {
 impl Output for GetPolicyVersionResponse {
     const SHAPE: &'static str = "GetPolicyVersionResponse";
 }
-impl Output for GetRolePolicyResponse {
-    const SHAPE: &'static str = "GetRolePolicyResponse";
-}
 impl Output for GetRoleResponse {
     const SHAPE: &'static str = "GetRoleResponse";
 }
 impl Output for GetServiceLinkedRoleDeletionStatusResponse {
     const SHAPE: &'static str = "GetServiceLinkedRoleDeletionStatusResponse";
-}
-impl Output for GetUserPolicyResponse {
-    const SHAPE: &'static str = "GetUserPolicyResponse";
 }
 impl Output for GetUserResponse {
     const SHAPE: &'static str = "GetUserResponse";
@@ -2172,20 +1266,8 @@ impl Output for GetUserResponse {
 impl Output for ListAccessKeysResponse {
     const SHAPE: &'static str = "ListAccessKeysResponse";
 }
-impl Output for ListAttachedGroupPoliciesResponse {
-    const SHAPE: &'static str = "ListAttachedGroupPoliciesResponse";
-}
-impl Output for ListAttachedRolePoliciesResponse {
-    const SHAPE: &'static str = "ListAttachedRolePoliciesResponse";
-}
-impl Output for ListAttachedUserPoliciesResponse {
-    const SHAPE: &'static str = "ListAttachedUserPoliciesResponse";
-}
 impl Output for ListEntitiesForPolicyResponse {
     const SHAPE: &'static str = "ListEntitiesForPolicyResponse";
-}
-impl Output for ListGroupPoliciesResponse {
-    const SHAPE: &'static str = "ListGroupPoliciesResponse";
 }
 impl Output for ListGroupsForUserResponse {
     const SHAPE: &'static str = "ListGroupsForUserResponse";
@@ -2196,56 +1278,20 @@ impl Output for ListGroupsResponse {
 impl Output for ListInstanceProfilesForRoleResponse {
     const SHAPE: &'static str = "ListInstanceProfilesForRoleResponse";
 }
-impl Output for ListMFADevicesResponse {
-    const SHAPE: &'static str = "ListMFADevicesResponse";
-}
-impl Output for ListOpenIDConnectProviderTagsResponse {
-    const SHAPE: &'static str = "ListOpenIDConnectProviderTagsResponse";
-}
 impl Output for ListOpenIDConnectProvidersResponse {
     const SHAPE: &'static str = "ListOpenIDConnectProvidersResponse";
 }
 impl Output for ListPoliciesResponse {
     const SHAPE: &'static str = "ListPoliciesResponse";
 }
-impl Output for ListPolicyTagsResponse {
-    const SHAPE: &'static str = "ListPolicyTagsResponse";
-}
 impl Output for ListPolicyVersionsResponse {
     const SHAPE: &'static str = "ListPolicyVersionsResponse";
-}
-impl Output for ListRolePoliciesResponse {
-    const SHAPE: &'static str = "ListRolePoliciesResponse";
-}
-impl Output for ListRoleTagsResponse {
-    const SHAPE: &'static str = "ListRoleTagsResponse";
 }
 impl Output for ListRolesResponse {
     const SHAPE: &'static str = "ListRolesResponse";
 }
-impl Output for ListSSHPublicKeysResponse {
-    const SHAPE: &'static str = "ListSSHPublicKeysResponse";
-}
-impl Output for ListServiceSpecificCredentialsResponse {
-    const SHAPE: &'static str = "ListServiceSpecificCredentialsResponse";
-}
-impl Output for ListSigningCertificatesResponse {
-    const SHAPE: &'static str = "ListSigningCertificatesResponse";
-}
-impl Output for ListUserPoliciesResponse {
-    const SHAPE: &'static str = "ListUserPoliciesResponse";
-}
-impl Output for ListUserTagsResponse {
-    const SHAPE: &'static str = "ListUserTagsResponse";
-}
 impl Output for ListUsersResponse {
     const SHAPE: &'static str = "ListUsersResponse";
-}
-impl Output for ListVirtualMFADevicesResponse {
-    const SHAPE: &'static str = "ListVirtualMFADevicesResponse";
-}
-impl Output for ResetServiceSpecificCredentialResponse {
-    const SHAPE: &'static str = "ResetServiceSpecificCredentialResponse";
 }
 impl Output for SimulatePolicyResponse {
     const SHAPE: &'static str = "SimulatePolicyResponse";

@@ -899,28 +899,6 @@ pub struct RecipientInfo {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct ReplicateKeyRequest {
-    pub key_id: String,
-    pub replica_region: String,
-    pub policy: Option<String>,
-    pub bypass_policy_lockout_safety_check: Option<bool>,
-    pub description: Option<String>,
-    pub tags: Option<Vec<Tag>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ReplicateKeyResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub replica_key_metadata: Option<KeyMetadata>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub replica_policy: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub replica_tags: Option<Vec<Tag>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct RetireGrantRequest {
     pub grant_token: Option<String>,
     pub key_id: Option<String>,
@@ -1041,20 +1019,6 @@ impl From<Tag> for (String, String) {
     fn from(tag: Tag) -> Self {
         (tag.tag_key, tag.tag_value)
     }
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagResourceRequest {
-    pub key_id: String,
-    pub tags: Vec<Tag>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagResourceRequest {
-    pub key_id: String,
-    pub tag_keys: Vec<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -1254,9 +1218,6 @@ impl Input for PutKeyPolicyRequest {
 impl Input for ReEncryptRequest {
     const SHAPE: &'static str = "ReEncryptRequest";
 }
-impl Input for ReplicateKeyRequest {
-    const SHAPE: &'static str = "ReplicateKeyRequest";
-}
 impl Input for RetireGrantRequest {
     const SHAPE: &'static str = "RetireGrantRequest";
 }
@@ -1271,12 +1232,6 @@ impl Input for ScheduleKeyDeletionRequest {
 }
 impl Input for SignRequest {
     const SHAPE: &'static str = "SignRequest";
-}
-impl Input for TagResourceRequest {
-    const SHAPE: &'static str = "TagResourceRequest";
-}
-impl Input for UntagResourceRequest {
-    const SHAPE: &'static str = "UntagResourceRequest";
 }
 impl Input for UpdateAliasRequest {
     const SHAPE: &'static str = "UpdateAliasRequest";
@@ -1367,9 +1322,6 @@ impl Output for ListResourceTagsResponse {
 }
 impl Output for ReEncryptResponse {
     const SHAPE: &'static str = "ReEncryptResponse";
-}
-impl Output for ReplicateKeyResponse {
-    const SHAPE: &'static str = "ReplicateKeyResponse";
 }
 impl Output for RotateKeyOnDemandResponse {
     const SHAPE: &'static str = "RotateKeyOnDemandResponse";

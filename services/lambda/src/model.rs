@@ -191,24 +191,6 @@ pub struct CallbackTimedOutDetails {
     pub error: Option<EventError>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct CancelDurableExecutionJobRequest {
-    pub function_name: String,
-    pub job_id: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct CancelDurableExecutionJobResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub job_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub job_status: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub job_type: Option<String>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct CapacityProvider {
@@ -622,39 +604,6 @@ pub struct CreateFunctionUrlConfigResponse {
     pub invoke_mode: Option<String>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct CreateLayerRequest {
-    pub layer_name: String,
-    pub description: Option<String>,
-    pub tags: Option<BTreeMap<String, String>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct CreateLayerResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub layer_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub layer_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub description: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_modified: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_reason: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_reason_code: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_update_status: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_update_status_reason: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_update_status_reason_code: Option<String>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct DeadLetterConfig {
@@ -687,10 +636,6 @@ pub struct DeleteCapacityProviderResponse {
 pub struct DeleteCodeSigningConfigRequest {
     pub code_signing_config_arn: String,
 }
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DeleteCodeSigningConfigResponse {}
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -754,27 +699,6 @@ pub struct DeleteFunctionUrlConfigRequest {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct DeleteLayerRequest {
-    pub layer_name: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DeleteLayerResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub layer_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub layer_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub description: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_modified: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct DeleteLayerVersionRequest {
     pub layer_name: String,
     pub version_number: i64,
@@ -823,25 +747,6 @@ pub struct DurableConfig {
     pub retention_period_in_days: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub execution_timeout: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct DurableExecutionJob {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub job_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub job_status: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub job_type: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub start_timestamp: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub end_timestamp: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub qualifier: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub dry_run: Option<bool>,
 }
 
 #[derive(Clone, Default, PartialEq, Deserialize)]
@@ -1588,32 +1493,6 @@ pub struct GetDurableExecutionHistoryResponse {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct GetDurableExecutionJobRequest {
-    pub function_name: String,
-    pub job_id: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct GetDurableExecutionJobResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub job_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub job_status: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub job_type: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub start_timestamp: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub end_timestamp: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub failure_reason: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub stop_durable_executions_by_function_details: Option<StopDurableExecutionsByFunctionDetails>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct GetDurableExecutionRequest {
     pub durable_execution_arn: String,
     pub include_execution_data: Option<bool>,
@@ -1827,37 +1706,6 @@ pub struct GetFunctionUrlConfigResponse {
     pub last_modified_time: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub invoke_mode: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct GetLayerRequest {
-    pub layer_name: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct GetLayerResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub layer_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub layer_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub description: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_modified: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_reason: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_reason_code: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_update_status: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_update_status_reason: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_update_status_reason_code: Option<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -2124,22 +1972,6 @@ pub struct InvokeAsyncResponse {
     pub status: Option<i32>,
 }
 
-#[derive(Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct InvokeResponseStreamUpdate {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub payload: Option<Blob>,
-}
-
-impl fmt::Debug for InvokeResponseStreamUpdate {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("InvokeResponseStreamUpdate")
-            .field("payload", &RedactedMember(self.payload.is_some()))
-            .finish()
-    }
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct InvokeWithResponseStreamCompleteEvent {
@@ -2177,17 +2009,6 @@ impl fmt::Debug for InvokeWithResponseStreamRequest {
             .field("invocation_type", &self.invocation_type)
             .finish()
     }
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct InvokeWithResponseStreamResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub status_code: Option<i32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub executed_version: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub response_stream_content_type: Option<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
@@ -2373,27 +2194,6 @@ pub struct ListCodeSigningConfigsResponse {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct ListDurableExecutionJobsRequest {
-    pub function_name: String,
-    pub qualifier: Option<String>,
-    pub job_statuses: Option<Vec<String>>,
-    pub job_type: Option<String>,
-    pub dry_run: Option<bool>,
-    pub marker: Option<String>,
-    pub max_items: Option<i32>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListDurableExecutionJobsResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub jobs: Option<Vec<DurableExecutionJob>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub next_marker: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct ListDurableExecutionsByFunctionRequest {
     pub function_name: String,
     pub qualifier: Option<String>,
@@ -2574,19 +2374,6 @@ pub struct ListProvisionedConcurrencyConfigsResponse {
     pub provisioned_concurrency_configs: Option<Vec<ProvisionedConcurrencyConfigListItem>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_marker: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListTagsRequest {
-    pub resource: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListTagsResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<BTreeMap<String, String>>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -2799,29 +2586,6 @@ pub struct PublishLayerVersionRequest {
     pub content: LayerVersionContentInput,
     pub compatible_architectures: Option<Vec<String>>,
     pub compatible_runtimes: Option<Vec<String>>,
-    pub license_info: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct PublishLayerVersionResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub content: Option<LayerVersionContentOutput>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub layer_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub layer_version_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub description: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub created_date: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub version: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub compatible_architectures: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub compatible_runtimes: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub license_info: Option<String>,
 }
 
@@ -3216,56 +2980,6 @@ pub struct StopDurableExecutionResponse {
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct StopDurableExecutionsByFunctionDetails {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub qualifier: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub execution_statuses: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub started_before: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub dry_run: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub approximate_executions_to_stop_count: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub stopped_execution_count: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub stop_reason: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct StopDurableExecutionsByFunctionRequest {
-    pub function_name: String,
-    pub execution_statuses: Vec<String>,
-    pub qualifier: Option<String>,
-    pub started_before: Option<Timestamp>,
-    pub stop_reason: Option<String>,
-    pub dry_run: Option<bool>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct StopDurableExecutionsByFunctionResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub job_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub job_status: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub job_type: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub start_timestamp: Option<Timestamp>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagResourceRequest {
-    pub resource: String,
-    pub tags: BTreeMap<String, String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct TagsError {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error_code: Option<String>,
@@ -3307,13 +3021,6 @@ pub struct TracingConfig {
 pub struct TracingConfigResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagResourceRequest {
-    pub resource: String,
-    pub tag_keys: Vec<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -3499,38 +3206,6 @@ pub struct UpdateFunctionUrlConfigResponse {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct UpdateLayerRequest {
-    pub layer_name: String,
-    pub description: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UpdateLayerResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub layer_name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub layer_arn: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub description: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_modified: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_reason: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state_reason_code: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_update_status: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_update_status_reason: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_update_status_reason_code: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct VpcConfig {
     pub subnet_ids: Option<Vec<String>>,
     pub security_group_ids: Option<Vec<String>>,
@@ -3592,9 +3267,6 @@ impl Input for AddLayerVersionPermissionRequest {
 impl Input for AddPermissionRequest {
     const SHAPE: &'static str = "AddPermissionRequest";
 }
-impl Input for CancelDurableExecutionJobRequest {
-    const SHAPE: &'static str = "CancelDurableExecutionJobRequest";
-}
 impl Input for CheckpointDurableExecutionRequest {
     const SHAPE: &'static str = "CheckpointDurableExecutionRequest";
 }
@@ -3615,9 +3287,6 @@ impl Input for CreateFunctionRequest {
 }
 impl Input for CreateFunctionUrlConfigRequest {
     const SHAPE: &'static str = "CreateFunctionUrlConfigRequest";
-}
-impl Input for CreateLayerRequest {
-    const SHAPE: &'static str = "CreateLayerRequest";
 }
 impl Input for DeleteAliasRequest {
     const SHAPE: &'static str = "DeleteAliasRequest";
@@ -3649,9 +3318,6 @@ impl Input for DeleteFunctionRequest {
 impl Input for DeleteFunctionUrlConfigRequest {
     const SHAPE: &'static str = "DeleteFunctionUrlConfigRequest";
 }
-impl Input for DeleteLayerRequest {
-    const SHAPE: &'static str = "DeleteLayerRequest";
-}
 impl Input for DeleteLayerVersionRequest {
     const SHAPE: &'static str = "DeleteLayerVersionRequest";
 }
@@ -3675,9 +3341,6 @@ impl Input for GetCodeSigningConfigRequest {
 }
 impl Input for GetDurableExecutionHistoryRequest {
     const SHAPE: &'static str = "GetDurableExecutionHistoryRequest";
-}
-impl Input for GetDurableExecutionJobRequest {
-    const SHAPE: &'static str = "GetDurableExecutionJobRequest";
 }
 impl Input for GetDurableExecutionRequest {
     const SHAPE: &'static str = "GetDurableExecutionRequest";
@@ -3711,9 +3374,6 @@ impl Input for GetFunctionScalingConfigRequest {
 }
 impl Input for GetFunctionUrlConfigRequest {
     const SHAPE: &'static str = "GetFunctionUrlConfigRequest";
-}
-impl Input for GetLayerRequest {
-    const SHAPE: &'static str = "GetLayerRequest";
 }
 impl Input for GetLayerVersionByArnRequest {
     const SHAPE: &'static str = "GetLayerVersionByArnRequest";
@@ -3763,9 +3423,6 @@ impl Input for ListCapacityProvidersRequest {
 impl Input for ListCodeSigningConfigsRequest {
     const SHAPE: &'static str = "ListCodeSigningConfigsRequest";
 }
-impl Input for ListDurableExecutionJobsRequest {
-    const SHAPE: &'static str = "ListDurableExecutionJobsRequest";
-}
 impl Input for ListDurableExecutionsByFunctionRequest {
     const SHAPE: &'static str = "ListDurableExecutionsByFunctionRequest";
 }
@@ -3795,9 +3452,6 @@ impl Input for ListLayersRequest {
 }
 impl Input for ListProvisionedConcurrencyConfigsRequest {
     const SHAPE: &'static str = "ListProvisionedConcurrencyConfigsRequest";
-}
-impl Input for ListTagsRequest {
-    const SHAPE: &'static str = "ListTagsRequest";
 }
 impl Input for ListVersionsByFunctionRequest {
     const SHAPE: &'static str = "ListVersionsByFunctionRequest";
@@ -3859,15 +3513,6 @@ impl Input for SendDurableExecutionCallbackSuccessRequest {
 impl Input for StopDurableExecutionRequest {
     const SHAPE: &'static str = "StopDurableExecutionRequest";
 }
-impl Input for StopDurableExecutionsByFunctionRequest {
-    const SHAPE: &'static str = "StopDurableExecutionsByFunctionRequest";
-}
-impl Input for TagResourceRequest {
-    const SHAPE: &'static str = "TagResourceRequest";
-}
-impl Input for UntagResourceRequest {
-    const SHAPE: &'static str = "UntagResourceRequest";
-}
 impl Input for UpdateAliasRequest {
     const SHAPE: &'static str = "UpdateAliasRequest";
 }
@@ -3892,9 +3537,6 @@ impl Input for UpdateFunctionEventInvokeConfigRequest {
 impl Input for UpdateFunctionUrlConfigRequest {
     const SHAPE: &'static str = "UpdateFunctionUrlConfigRequest";
 }
-impl Input for UpdateLayerRequest {
-    const SHAPE: &'static str = "UpdateLayerRequest";
-}
 impl Output for AddLayerVersionPermissionResponse {
     const SHAPE: &'static str = "AddLayerVersionPermissionResponse";
 }
@@ -3903,9 +3545,6 @@ impl Output for AddPermissionResponse {
 }
 impl Output for AliasConfiguration {
     const SHAPE: &'static str = "AliasConfiguration";
-}
-impl Output for CancelDurableExecutionJobResponse {
-    const SHAPE: &'static str = "CancelDurableExecutionJobResponse";
 }
 impl Output for CheckpointDurableExecutionResponse {
     const SHAPE: &'static str = "CheckpointDurableExecutionResponse";
@@ -3922,23 +3561,14 @@ impl Output for CreateCodeSigningConfigResponse {
 impl Output for CreateFunctionUrlConfigResponse {
     const SHAPE: &'static str = "CreateFunctionUrlConfigResponse";
 }
-impl Output for CreateLayerResponse {
-    const SHAPE: &'static str = "CreateLayerResponse";
-}
 impl Output for DeleteCapacityProviderResponse {
     const SHAPE: &'static str = "DeleteCapacityProviderResponse";
-}
-impl Output for DeleteCodeSigningConfigResponse {
-    const SHAPE: &'static str = "DeleteCodeSigningConfigResponse";
 }
 impl Output for DeleteDurableExecutionResponse {
     const SHAPE: &'static str = "DeleteDurableExecutionResponse";
 }
 impl Output for DeleteFunctionResponse {
     const SHAPE: &'static str = "DeleteFunctionResponse";
-}
-impl Output for DeleteLayerResponse {
-    const SHAPE: &'static str = "DeleteLayerResponse";
 }
 impl Output for EventSourceMappingConfiguration {
     const SHAPE: &'static str = "EventSourceMappingConfiguration";
@@ -3960,9 +3590,6 @@ impl Output for GetCodeSigningConfigResponse {
 }
 impl Output for GetDurableExecutionHistoryResponse {
     const SHAPE: &'static str = "GetDurableExecutionHistoryResponse";
-}
-impl Output for GetDurableExecutionJobResponse {
-    const SHAPE: &'static str = "GetDurableExecutionJobResponse";
 }
 impl Output for GetDurableExecutionResponse {
     const SHAPE: &'static str = "GetDurableExecutionResponse";
@@ -3987,9 +3614,6 @@ impl Output for GetFunctionScalingConfigResponse {
 }
 impl Output for GetFunctionUrlConfigResponse {
     const SHAPE: &'static str = "GetFunctionUrlConfigResponse";
-}
-impl Output for GetLayerResponse {
-    const SHAPE: &'static str = "GetLayerResponse";
 }
 impl Output for GetLayerVersionPolicyResponse {
     const SHAPE: &'static str = "GetLayerVersionPolicyResponse";
@@ -4018,9 +3642,6 @@ impl Output for InvocationResponse {
 impl Output for InvokeAsyncResponse {
     const SHAPE: &'static str = "InvokeAsyncResponse";
 }
-impl Output for InvokeWithResponseStreamResponse {
-    const SHAPE: &'static str = "InvokeWithResponseStreamResponse";
-}
 impl Output for ListAliasesResponse {
     const SHAPE: &'static str = "ListAliasesResponse";
 }
@@ -4029,9 +3650,6 @@ impl Output for ListCapacityProvidersResponse {
 }
 impl Output for ListCodeSigningConfigsResponse {
     const SHAPE: &'static str = "ListCodeSigningConfigsResponse";
-}
-impl Output for ListDurableExecutionJobsResponse {
-    const SHAPE: &'static str = "ListDurableExecutionJobsResponse";
 }
 impl Output for ListDurableExecutionsByFunctionResponse {
     const SHAPE: &'static str = "ListDurableExecutionsByFunctionResponse";
@@ -4063,17 +3681,11 @@ impl Output for ListLayersResponse {
 impl Output for ListProvisionedConcurrencyConfigsResponse {
     const SHAPE: &'static str = "ListProvisionedConcurrencyConfigsResponse";
 }
-impl Output for ListTagsResponse {
-    const SHAPE: &'static str = "ListTagsResponse";
-}
 impl Output for ListVersionsByFunctionResponse {
     const SHAPE: &'static str = "ListVersionsByFunctionResponse";
 }
 impl Output for PauseDurableExecutionResponse {
     const SHAPE: &'static str = "PauseDurableExecutionResponse";
-}
-impl Output for PublishLayerVersionResponse {
-    const SHAPE: &'static str = "PublishLayerVersionResponse";
 }
 impl Output for PutFunctionCodeSigningConfigResponse {
     const SHAPE: &'static str = "PutFunctionCodeSigningConfigResponse";
@@ -4108,9 +3720,6 @@ impl Output for SendDurableExecutionCallbackSuccessResponse {
 impl Output for StopDurableExecutionResponse {
     const SHAPE: &'static str = "StopDurableExecutionResponse";
 }
-impl Output for StopDurableExecutionsByFunctionResponse {
-    const SHAPE: &'static str = "StopDurableExecutionsByFunctionResponse";
-}
 impl Output for UpdateCapacityProviderResponse {
     const SHAPE: &'static str = "UpdateCapacityProviderResponse";
 }
@@ -4119,9 +3728,6 @@ impl Output for UpdateCodeSigningConfigResponse {
 }
 impl Output for UpdateFunctionUrlConfigResponse {
     const SHAPE: &'static str = "UpdateFunctionUrlConfigResponse";
-}
-impl Output for UpdateLayerResponse {
-    const SHAPE: &'static str = "UpdateLayerResponse";
 }
 
 /// The codes of errors: those of the model, and those that all services share.

@@ -676,32 +676,6 @@ pub struct ListLogGroupsResponse {
     pub next_token: Option<String>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ListTagsForResourceRequest {
-    pub resource_arn: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ListTagsForResourceResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<BTreeMap<String, String>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ListTagsLogGroupRequest {
-    pub log_group_name: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ListTagsLogGroupResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<BTreeMap<String, String>>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LiveTailSessionLogEvent {
@@ -1216,10 +1190,6 @@ pub struct StartLiveTailRequest {
     pub log_event_filter_pattern: Option<String>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct StartLiveTailResponse {}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct StartQueryRequest {
@@ -1289,20 +1259,6 @@ pub struct TagFilter {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct TagLogGroupRequest {
-    pub log_group_name: String,
-    pub tags: BTreeMap<String, String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct TagResourceRequest {
-    pub resource_arn: String,
-    pub tags: BTreeMap<String, String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
 pub struct TestMetricFilterRequest {
     pub filter_pattern: String,
     pub log_event_messages: Vec<String>,
@@ -1313,20 +1269,6 @@ pub struct TestMetricFilterRequest {
 pub struct TestMetricFilterResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub matches: Option<Vec<MetricFilterMatchRecord>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct UntagLogGroupRequest {
-    pub log_group_name: String,
-    pub tags: Vec<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct UntagResourceRequest {
-    pub resource_arn: String,
-    pub tag_keys: Vec<String>,
 }
 
 impl Input for CreateDeliveryRequest {
@@ -1437,12 +1379,6 @@ impl Input for GetQueryResultsRequest {
 impl Input for ListLogGroupsRequest {
     const SHAPE: &'static str = "ListLogGroupsRequest";
 }
-impl Input for ListTagsForResourceRequest {
-    const SHAPE: &'static str = "ListTagsForResourceRequest";
-}
-impl Input for ListTagsLogGroupRequest {
-    const SHAPE: &'static str = "ListTagsLogGroupRequest";
-}
 impl Input for PutDeliveryDestinationPolicyRequest {
     const SHAPE: &'static str = "PutDeliveryDestinationPolicyRequest";
 }
@@ -1485,20 +1421,8 @@ impl Input for StartQueryRequest {
 impl Input for StopQueryRequest {
     const SHAPE: &'static str = "StopQueryRequest";
 }
-impl Input for TagLogGroupRequest {
-    const SHAPE: &'static str = "TagLogGroupRequest";
-}
-impl Input for TagResourceRequest {
-    const SHAPE: &'static str = "TagResourceRequest";
-}
 impl Input for TestMetricFilterRequest {
     const SHAPE: &'static str = "TestMetricFilterRequest";
-}
-impl Input for UntagLogGroupRequest {
-    const SHAPE: &'static str = "UntagLogGroupRequest";
-}
-impl Input for UntagResourceRequest {
-    const SHAPE: &'static str = "UntagResourceRequest";
 }
 impl Output for CreateDeliveryResponse {
     const SHAPE: &'static str = "CreateDeliveryResponse";
@@ -1569,12 +1493,6 @@ impl Output for GetQueryResultsResponse {
 impl Output for ListLogGroupsResponse {
     const SHAPE: &'static str = "ListLogGroupsResponse";
 }
-impl Output for ListTagsForResourceResponse {
-    const SHAPE: &'static str = "ListTagsForResourceResponse";
-}
-impl Output for ListTagsLogGroupResponse {
-    const SHAPE: &'static str = "ListTagsLogGroupResponse";
-}
 impl Output for PutDeliveryDestinationPolicyResponse {
     const SHAPE: &'static str = "PutDeliveryDestinationPolicyResponse";
 }
@@ -1595,9 +1513,6 @@ impl Output for PutQueryDefinitionResponse {
 }
 impl Output for PutResourcePolicyResponse {
     const SHAPE: &'static str = "PutResourcePolicyResponse";
-}
-impl Output for StartLiveTailResponse {
-    const SHAPE: &'static str = "StartLiveTailResponse";
 }
 impl Output for StartQueryResponse {
     const SHAPE: &'static str = "StartQueryResponse";

@@ -255,22 +255,6 @@ pub struct ListRootsResponse {
     pub next_token: Option<String>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListTagsForResourceRequest {
-    pub resource_id: String,
-    pub next_token: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListTagsForResourceResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<Vec<Tag>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub next_token: Option<String>,
-}
-
 #[derive(Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Organization {
@@ -354,20 +338,6 @@ impl From<Tag> for (String, String) {
     }
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagResourceRequest {
-    pub resource_id: String,
-    pub tags: Vec<Tag>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagResourceRequest {
-    pub resource_id: String,
-    pub tag_keys: Vec<String>,
-}
-
 impl Input for CloseAccountRequest {
     const SHAPE: &'static str = "CloseAccountRequest";
 }
@@ -398,15 +368,6 @@ impl Input for ListParentsRequest {
 impl Input for ListRootsRequest {
     const SHAPE: &'static str = "ListRootsRequest";
 }
-impl Input for ListTagsForResourceRequest {
-    const SHAPE: &'static str = "ListTagsForResourceRequest";
-}
-impl Input for TagResourceRequest {
-    const SHAPE: &'static str = "TagResourceRequest";
-}
-impl Input for UntagResourceRequest {
-    const SHAPE: &'static str = "UntagResourceRequest";
-}
 impl Output for CreateAccountResponse {
     const SHAPE: &'static str = "CreateAccountResponse";
 }
@@ -436,9 +397,6 @@ impl Output for ListParentsResponse {
 }
 impl Output for ListRootsResponse {
     const SHAPE: &'static str = "ListRootsResponse";
-}
-impl Output for ListTagsForResourceResponse {
-    const SHAPE: &'static str = "ListTagsForResourceResponse";
 }
 
 /// The codes of errors: those of the model, and those that all services share.

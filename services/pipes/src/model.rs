@@ -446,20 +446,6 @@ impl fmt::Debug for ListPipesResponse {
     }
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListTagsForResourceRequest {
-    #[serde(rename = "resourceArn")]
-    pub resource_arn: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListTagsForResourceResponse {
-    #[serde(rename = "tags", skip_serializing_if = "Option::is_none")]
-    pub tags: Option<BTreeMap<String, String>>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct MQBrokerAccessCredentials {
@@ -1321,32 +1307,6 @@ impl From<Tag> for (String, String) {
     }
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagResourceRequest {
-    #[serde(rename = "resourceArn")]
-    pub resource_arn: String,
-    #[serde(rename = "tags")]
-    pub tags: BTreeMap<String, String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagResourceResponse {}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagResourceRequest {
-    #[serde(rename = "resourceArn")]
-    pub resource_arn: String,
-    #[serde(rename = "tagKeys")]
-    pub tag_keys: Vec<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagResourceResponse {}
-
 #[derive(Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct UpdatePipeRequest {
@@ -1492,20 +1452,11 @@ impl Input for DescribePipeRequest {
 impl Input for ListPipesRequest {
     const SHAPE: &'static str = "ListPipesRequest";
 }
-impl Input for ListTagsForResourceRequest {
-    const SHAPE: &'static str = "ListTagsForResourceRequest";
-}
 impl Input for StartPipeRequest {
     const SHAPE: &'static str = "StartPipeRequest";
 }
 impl Input for StopPipeRequest {
     const SHAPE: &'static str = "StopPipeRequest";
-}
-impl Input for TagResourceRequest {
-    const SHAPE: &'static str = "TagResourceRequest";
-}
-impl Input for UntagResourceRequest {
-    const SHAPE: &'static str = "UntagResourceRequest";
 }
 impl Input for UpdatePipeRequest {
     const SHAPE: &'static str = "UpdatePipeRequest";
@@ -1522,20 +1473,11 @@ impl Output for DescribePipeResponse {
 impl Output for ListPipesResponse {
     const SHAPE: &'static str = "ListPipesResponse";
 }
-impl Output for ListTagsForResourceResponse {
-    const SHAPE: &'static str = "ListTagsForResourceResponse";
-}
 impl Output for StartPipeResponse {
     const SHAPE: &'static str = "StartPipeResponse";
 }
 impl Output for StopPipeResponse {
     const SHAPE: &'static str = "StopPipeResponse";
-}
-impl Output for TagResourceResponse {
-    const SHAPE: &'static str = "TagResourceResponse";
-}
-impl Output for UntagResourceResponse {
-    const SHAPE: &'static str = "UntagResourceResponse";
 }
 impl Output for UpdatePipeResponse {
     const SHAPE: &'static str = "UpdatePipeResponse";

@@ -278,19 +278,6 @@ pub struct ListSchedulesOutput {
     pub schedules: Option<Vec<ScheduleSummary>>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListTagsForResourceInput {
-    pub resource_arn: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListTagsForResourceOutput {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<Vec<Tag>>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct NetworkConfiguration {
@@ -400,17 +387,6 @@ impl From<Tag> for (String, String) {
     }
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagResourceInput {
-    pub resource_arn: String,
-    pub tags: Vec<Tag>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagResourceOutput {}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Target {
@@ -446,17 +422,6 @@ pub struct TargetSummary {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub arn: Option<String>,
 }
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagResourceInput {
-    pub resource_arn: String,
-    pub tag_keys: Vec<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagResourceOutput {}
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -507,15 +472,6 @@ impl Input for ListScheduleGroupsInput {
 impl Input for ListSchedulesInput {
     const SHAPE: &'static str = "ListSchedulesInput";
 }
-impl Input for ListTagsForResourceInput {
-    const SHAPE: &'static str = "ListTagsForResourceInput";
-}
-impl Input for TagResourceInput {
-    const SHAPE: &'static str = "TagResourceInput";
-}
-impl Input for UntagResourceInput {
-    const SHAPE: &'static str = "UntagResourceInput";
-}
 impl Input for UpdateScheduleInput {
     const SHAPE: &'static str = "UpdateScheduleInput";
 }
@@ -542,15 +498,6 @@ impl Output for ListScheduleGroupsOutput {
 }
 impl Output for ListSchedulesOutput {
     const SHAPE: &'static str = "ListSchedulesOutput";
-}
-impl Output for ListTagsForResourceOutput {
-    const SHAPE: &'static str = "ListTagsForResourceOutput";
-}
-impl Output for TagResourceOutput {
-    const SHAPE: &'static str = "TagResourceOutput";
-}
-impl Output for UntagResourceOutput {
-    const SHAPE: &'static str = "UntagResourceOutput";
 }
 impl Output for UpdateScheduleOutput {
     const SHAPE: &'static str = "UpdateScheduleOutput";

@@ -647,20 +647,6 @@ impl From<Tag> for (String, String) {
     }
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagResourceRequest {
-    pub secret_id: String,
-    pub tags: Vec<Tag>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagResourceRequest {
-    pub secret_id: String,
-    pub tag_keys: Vec<String>,
-}
-
 #[derive(Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct UpdateSecretRequest {
@@ -792,12 +778,6 @@ impl Input for RestoreSecretRequest {
 }
 impl Input for RotateSecretRequest {
     const SHAPE: &'static str = "RotateSecretRequest";
-}
-impl Input for TagResourceRequest {
-    const SHAPE: &'static str = "TagResourceRequest";
-}
-impl Input for UntagResourceRequest {
-    const SHAPE: &'static str = "UntagResourceRequest";
 }
 impl Input for UpdateSecretRequest {
     const SHAPE: &'static str = "UpdateSecretRequest";

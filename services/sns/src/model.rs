@@ -34,29 +34,6 @@ pub struct BatchResultErrorEntry {
     pub sender_fault: Option<bool>,
 }
 
-#[derive(Clone, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct CheckIfPhoneNumberIsOptedOutInput {
-    #[serde(rename = "phoneNumber")]
-    pub phone_number: String,
-}
-
-impl fmt::Debug for CheckIfPhoneNumberIsOptedOutInput {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("CheckIfPhoneNumberIsOptedOutInput")
-            .field("phone_number", &RedactedMember(true))
-            .finish()
-    }
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct CheckIfPhoneNumberIsOptedOutResponse {
-    #[serde(rename = "isOptedOut", skip_serializing_if = "Option::is_none")]
-    pub is_opted_out: Option<bool>,
-}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ConfirmSubscriptionInput {
@@ -148,19 +125,6 @@ pub struct Endpoint {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct GetDataProtectionPolicyInput {
-    pub resource_arn: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct GetDataProtectionPolicyResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub data_protection_policy: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct GetEndpointAttributesInput {
     pub endpoint_arn: String,
 }
@@ -243,22 +207,6 @@ pub struct ListEndpointsByPlatformApplicationResponse {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct ListPhoneNumbersOptedOutInput {
-    #[serde(rename = "nextToken")]
-    pub next_token: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListPhoneNumbersOptedOutResponse {
-    #[serde(rename = "phoneNumbers", skip_serializing_if = "Option::is_none")]
-    pub phone_numbers: Option<Vec<String>>,
-    #[serde(rename = "nextToken", skip_serializing_if = "Option::is_none")]
-    pub next_token: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct ListPlatformApplicationsInput {
     pub next_token: Option<String>,
 }
@@ -305,19 +253,6 @@ pub struct ListSubscriptionsResponse {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct ListTagsForResourceRequest {
-    pub resource_arn: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListTagsForResourceResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<Vec<Tag>>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct ListTopicsInput {
     pub next_token: Option<String>,
 }
@@ -338,26 +273,6 @@ pub struct MessageAttributeValue {
     pub string_value: Option<String>,
     pub binary_value: Option<Blob>,
 }
-
-#[derive(Clone, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct OptInPhoneNumberInput {
-    #[serde(rename = "phoneNumber")]
-    pub phone_number: String,
-}
-
-impl fmt::Debug for OptInPhoneNumberInput {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("OptInPhoneNumberInput")
-            .field("phone_number", &RedactedMember(true))
-            .finish()
-    }
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct OptInPhoneNumberResponse {}
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -445,13 +360,6 @@ pub struct PublishResponse {
     pub message_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sequence_number: Option<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct PutDataProtectionPolicyInput {
-    pub resource_arn: String,
-    pub data_protection_policy: String,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -549,17 +457,6 @@ impl From<Tag> for (String, String) {
     }
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagResourceRequest {
-    pub resource_arn: String,
-    pub tags: Vec<Tag>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagResourceResponse {}
-
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Topic {
@@ -573,22 +470,8 @@ pub struct UnsubscribeInput {
     pub subscription_arn: String,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagResourceRequest {
-    pub resource_arn: String,
-    pub tag_keys: Vec<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagResourceResponse {}
-
 impl Input for AddPermissionInput {
     const SHAPE: &'static str = "AddPermissionInput";
-}
-impl Input for CheckIfPhoneNumberIsOptedOutInput {
-    const SHAPE: &'static str = "CheckIfPhoneNumberIsOptedOutInput";
 }
 impl Input for ConfirmSubscriptionInput {
     const SHAPE: &'static str = "ConfirmSubscriptionInput";
@@ -611,9 +494,6 @@ impl Input for DeletePlatformApplicationInput {
 impl Input for DeleteTopicInput {
     const SHAPE: &'static str = "DeleteTopicInput";
 }
-impl Input for GetDataProtectionPolicyInput {
-    const SHAPE: &'static str = "GetDataProtectionPolicyInput";
-}
 impl Input for GetEndpointAttributesInput {
     const SHAPE: &'static str = "GetEndpointAttributesInput";
 }
@@ -632,9 +512,6 @@ impl Input for GetTopicAttributesInput {
 impl Input for ListEndpointsByPlatformApplicationInput {
     const SHAPE: &'static str = "ListEndpointsByPlatformApplicationInput";
 }
-impl Input for ListPhoneNumbersOptedOutInput {
-    const SHAPE: &'static str = "ListPhoneNumbersOptedOutInput";
-}
 impl Input for ListPlatformApplicationsInput {
     const SHAPE: &'static str = "ListPlatformApplicationsInput";
 }
@@ -644,23 +521,14 @@ impl Input for ListSubscriptionsByTopicInput {
 impl Input for ListSubscriptionsInput {
     const SHAPE: &'static str = "ListSubscriptionsInput";
 }
-impl Input for ListTagsForResourceRequest {
-    const SHAPE: &'static str = "ListTagsForResourceRequest";
-}
 impl Input for ListTopicsInput {
     const SHAPE: &'static str = "ListTopicsInput";
-}
-impl Input for OptInPhoneNumberInput {
-    const SHAPE: &'static str = "OptInPhoneNumberInput";
 }
 impl Input for PublishBatchInput {
     const SHAPE: &'static str = "PublishBatchInput";
 }
 impl Input for PublishInput {
     const SHAPE: &'static str = "PublishInput";
-}
-impl Input for PutDataProtectionPolicyInput {
-    const SHAPE: &'static str = "PutDataProtectionPolicyInput";
 }
 impl Input for RemovePermissionInput {
     const SHAPE: &'static str = "RemovePermissionInput";
@@ -683,17 +551,8 @@ impl Input for SetTopicAttributesInput {
 impl Input for SubscribeInput {
     const SHAPE: &'static str = "SubscribeInput";
 }
-impl Input for TagResourceRequest {
-    const SHAPE: &'static str = "TagResourceRequest";
-}
 impl Input for UnsubscribeInput {
     const SHAPE: &'static str = "UnsubscribeInput";
-}
-impl Input for UntagResourceRequest {
-    const SHAPE: &'static str = "UntagResourceRequest";
-}
-impl Output for CheckIfPhoneNumberIsOptedOutResponse {
-    const SHAPE: &'static str = "CheckIfPhoneNumberIsOptedOutResponse";
 }
 impl Output for ConfirmSubscriptionResponse {
     const SHAPE: &'static str = "ConfirmSubscriptionResponse";
@@ -706,9 +565,6 @@ impl Output for CreatePlatformApplicationResponse {
 }
 impl Output for CreateTopicResponse {
     const SHAPE: &'static str = "CreateTopicResponse";
-}
-impl Output for GetDataProtectionPolicyResponse {
-    const SHAPE: &'static str = "GetDataProtectionPolicyResponse";
 }
 impl Output for GetEndpointAttributesResponse {
     const SHAPE: &'static str = "GetEndpointAttributesResponse";
@@ -728,9 +584,6 @@ impl Output for GetTopicAttributesResponse {
 impl Output for ListEndpointsByPlatformApplicationResponse {
     const SHAPE: &'static str = "ListEndpointsByPlatformApplicationResponse";
 }
-impl Output for ListPhoneNumbersOptedOutResponse {
-    const SHAPE: &'static str = "ListPhoneNumbersOptedOutResponse";
-}
 impl Output for ListPlatformApplicationsResponse {
     const SHAPE: &'static str = "ListPlatformApplicationsResponse";
 }
@@ -740,14 +593,8 @@ impl Output for ListSubscriptionsByTopicResponse {
 impl Output for ListSubscriptionsResponse {
     const SHAPE: &'static str = "ListSubscriptionsResponse";
 }
-impl Output for ListTagsForResourceResponse {
-    const SHAPE: &'static str = "ListTagsForResourceResponse";
-}
 impl Output for ListTopicsResponse {
     const SHAPE: &'static str = "ListTopicsResponse";
-}
-impl Output for OptInPhoneNumberResponse {
-    const SHAPE: &'static str = "OptInPhoneNumberResponse";
 }
 impl Output for PublishBatchResponse {
     const SHAPE: &'static str = "PublishBatchResponse";
@@ -760,12 +607,6 @@ impl Output for SetSMSAttributesResponse {
 }
 impl Output for SubscribeResponse {
     const SHAPE: &'static str = "SubscribeResponse";
-}
-impl Output for TagResourceResponse {
-    const SHAPE: &'static str = "TagResourceResponse";
-}
-impl Output for UntagResourceResponse {
-    const SHAPE: &'static str = "UntagResourceResponse";
 }
 
 /// The codes of errors: those of the model, and those that all services share.

@@ -443,20 +443,6 @@ pub struct StartMessageMoveTaskResult {
     pub task_handle: Option<String>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TagQueueRequest {
-    pub queue_url: String,
-    pub tags: BTreeMap<String, String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct UntagQueueRequest {
-    pub queue_url: String,
-    pub tag_keys: Vec<String>,
-}
-
 impl Input for AddPermissionRequest {
     const SHAPE: &'static str = "AddPermissionRequest";
 }
@@ -519,12 +505,6 @@ impl Input for SetQueueAttributesRequest {
 }
 impl Input for StartMessageMoveTaskRequest {
     const SHAPE: &'static str = "StartMessageMoveTaskRequest";
-}
-impl Input for TagQueueRequest {
-    const SHAPE: &'static str = "TagQueueRequest";
-}
-impl Input for UntagQueueRequest {
-    const SHAPE: &'static str = "UntagQueueRequest";
 }
 impl Output for CancelMessageMoveTaskResult {
     const SHAPE: &'static str = "CancelMessageMoveTaskResult";

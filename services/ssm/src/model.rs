@@ -12,18 +12,6 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct AddTagsToResourceRequest {
-    pub resource_type: String,
-    pub resource_id: String,
-    pub tags: Vec<Tag>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct AddTagsToResourceResult {}
-
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct DeleteParameterRequest {
     pub name: String,
 }
@@ -218,20 +206,6 @@ pub struct LabelParameterVersionResult {
     pub parameter_version: Option<i64>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListTagsForResourceRequest {
-    pub resource_type: String,
-    pub resource_id: String,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ListTagsForResourceResult {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tag_list: Option<Vec<Tag>>,
-}
-
 #[derive(Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Parameter {
@@ -423,18 +397,6 @@ pub struct PutParameterResult {
     pub tier: Option<String>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct RemoveTagsFromResourceRequest {
-    pub resource_type: String,
-    pub resource_id: String,
-    pub tag_keys: Vec<String>,
-}
-
-#[derive(Clone, Default, PartialEq, Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct RemoveTagsFromResourceResult {}
-
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Tag {
@@ -467,9 +429,6 @@ pub struct UnlabelParameterVersionResult {
     pub invalid_labels: Option<Vec<String>>,
 }
 
-impl Input for AddTagsToResourceRequest {
-    const SHAPE: &'static str = "AddTagsToResourceRequest";
-}
 impl Input for DeleteParameterRequest {
     const SHAPE: &'static str = "DeleteParameterRequest";
 }
@@ -497,20 +456,11 @@ impl Input for GetParametersRequest {
 impl Input for LabelParameterVersionRequest {
     const SHAPE: &'static str = "LabelParameterVersionRequest";
 }
-impl Input for ListTagsForResourceRequest {
-    const SHAPE: &'static str = "ListTagsForResourceRequest";
-}
 impl Input for PutParameterRequest {
     const SHAPE: &'static str = "PutParameterRequest";
 }
-impl Input for RemoveTagsFromResourceRequest {
-    const SHAPE: &'static str = "RemoveTagsFromResourceRequest";
-}
 impl Input for UnlabelParameterVersionRequest {
     const SHAPE: &'static str = "UnlabelParameterVersionRequest";
-}
-impl Output for AddTagsToResourceResult {
-    const SHAPE: &'static str = "AddTagsToResourceResult";
 }
 impl Output for DeleteParameterResult {
     const SHAPE: &'static str = "DeleteParameterResult";
@@ -539,14 +489,8 @@ impl Output for GetParametersResult {
 impl Output for LabelParameterVersionResult {
     const SHAPE: &'static str = "LabelParameterVersionResult";
 }
-impl Output for ListTagsForResourceResult {
-    const SHAPE: &'static str = "ListTagsForResourceResult";
-}
 impl Output for PutParameterResult {
     const SHAPE: &'static str = "PutParameterResult";
-}
-impl Output for RemoveTagsFromResourceResult {
-    const SHAPE: &'static str = "RemoveTagsFromResourceResult";
 }
 impl Output for UnlabelParameterVersionResult {
     const SHAPE: &'static str = "UnlabelParameterVersionResult";
