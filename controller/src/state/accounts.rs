@@ -3,7 +3,7 @@
 
 use hearth_core::account::AccountRecord;
 use hearth_core::control::AccountSummary;
-use hearth_core::error::{Error, ErrorCode};
+use hearth_core::error::{Error, ErrorCode, UNTYPED};
 use hearth_core::ids::AccountId;
 use hearth_core::isolation::{Isolation, MinimumSandbox};
 use hearth_core::limits;
@@ -49,10 +49,11 @@ impl AccountLimits {
         // A decrease is always allowed, so that an account whose limit was lowered below its
         // reservations can still reduce them.
         if after > before && self.unreserved(after) < limits::UNRESERVED_MIN {
-            return Err(Error::invalid(format!(
+            let text = format!(
                 "Specified {what} for function decreases account's UnreservedConcurrentExecution below its minimum value of [{}].",
                 limits::UNRESERVED_MIN
-            )));
+            );
+            return Err(Error::invalid(text).with_reason(UNTYPED));
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::error::{Error, ErrorCode, Result};
+use hearth_core::error::{Error, ErrorCode, FUNCTION_PENDING, NO_FUNCTION, Result};
 use hearth_core::function::{
     CodeRef, ConfigPatch, Function, FunctionVersion, PackageType, State, UpdateStatus,
 };
@@ -136,9 +136,8 @@ impl Functions {
         }
         let conflict = |text: String| Err(Error::new(ErrorCode::ResourceConflict, text));
         if function.state == State::Pending {
-            return conflict(
-                "The operation cannot be performed at this time. The function is currently in the following state: Pending".to_owned(),
-            );
+            let text = "The operation cannot be performed at this time. The function is currently in the following state: Pending";
+            return Err(Error::new(ErrorCode::ResourceConflict, text).with_reason(FUNCTION_PENDING));
         }
         if function.update == UpdateStatus::InProgress {
             let arn = function_arn(region, account, name);
@@ -435,13 +434,8 @@ pub(super) fn new_function(
 }
 
 pub(super) fn not_found(region: &str, account: &AccountId, name: &FunctionName) -> Error {
-    Error::new(
-        ErrorCode::NotFound,
-        format!(
-            "Function not found: {}",
-            function_arn(region, account, name)
-        ),
-    )
+    let arn = function_arn(region, account, name);
+    Error::new(ErrorCode::NotFound, format!("Function not found: {arn}")).with_reason(NO_FUNCTION)
 }
 
 pub(super) fn check_tags(tags: &BTreeMap<String, String>) -> Result<()> {

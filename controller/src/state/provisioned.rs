@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::error::{Error, ErrorCode, Result};
+use hearth_core::error::{Error, ErrorCode, Result, UNTYPED};
 use hearth_core::function::{Function, State as FunctionState};
 use hearth_core::ids::{AccountId, GrantSequence, PoolKey, Version};
 use hearth_core::name::{FunctionName, Qualifier, function_arn};
@@ -29,7 +29,7 @@ pub(super) fn check_reserved(reserved: Option<u32>, provisioned: u64) -> Result<
     match reserved {
         Some(reserved) if u64::from(reserved) < provisioned => Err(Error::invalid(format!(
             " ReservedConcurrentExecutions  {reserved} should not be lower than function's total provisioned concurrency [{provisioned}]."
-        ))),
+        )).with_reason(UNTYPED)),
         Some(_) | None => Ok(()),
     }
 }
@@ -156,7 +156,7 @@ impl State {
         if requested > limit {
             return Err(Error::invalid(format!(
                 "Specified ConcurrentExecutions for function is greater than account's unreserved concurrency [{limit}]."
-            )));
+            )).with_reason(UNTYPED));
         }
         // Use the stored function's concurrency, because the account's total includes that value.
         // `function` is a modified copy, which may already have less.

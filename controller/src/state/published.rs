@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use hearth_core::control::VersionChange;
-use hearth_core::error::{Error, ErrorCode, Result};
+use hearth_core::error::{Error, ErrorCode, NO_VERSION, Result, UNTYPED};
 use hearth_core::function::{Function, FunctionVersion, State as FunctionState, UpdateStatus};
 use hearth_core::ids::{AccountId, UnixMs, Version};
 use hearth_core::limits::PUBLISHED_MAX_BYTES;
@@ -337,10 +337,8 @@ impl State {
             return Ok(());
         }
         let arn = function_arn(&self.region, &function.account, &function.name);
-        Err(Error::new(
-            ErrorCode::NotFound,
-            format!("Function not found: {arn}:{version}"),
-        ))
+        let text = format!("Function not found: {arn}:{version}");
+        Err(Error::new(ErrorCode::NotFound, text).with_reason(NO_VERSION))
     }
 
     fn check_weights(
@@ -361,9 +359,8 @@ impl State {
                 )));
             }
             if version == Version::Latest {
-                return Err(Error::invalid(
-                    "$LATEST is not supported for an alias pointing to more than 1 version",
-                ));
+                let text = "$LATEST is not supported for an alias pointing to more than 1 version";
+                return Err(Error::invalid(text).with_reason(UNTYPED));
             }
             self.check_version(function, Version::Number(*weighted))?;
         }

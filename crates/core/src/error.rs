@@ -64,7 +64,7 @@ pub struct Error {
     /// The text for the user; AWS's own text if there is one.
     pub message: String,
     /// The machine-readable reason of a throttle
-    /// (`ReservedFunctionConcurrentInvocationLimitExceeded`), [`NOT_DONE`] or [`UPGRADE_PENDING`].
+    /// (`ReservedFunctionConcurrentInvocationLimitExceeded`), or a constant of this module.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
@@ -102,6 +102,18 @@ pub const NOT_DONE: &str = "NotDone";
 /// Reason of an [`ErrorCode::Unavailable`] for an operation that some controller cannot read until
 /// an upgrade is finished. Like [`NOT_DONE`], it guarantees that nothing happened.
 pub const UPGRADE_PENDING: &str = "UpgradePending";
+
+/// Reason of an [`ErrorCode::NotFound`] for a function that does not exist.
+pub const NO_FUNCTION: &str = "NoFunction";
+
+/// Reason of an [`ErrorCode::NotFound`] for a missing version of a function that exists.
+pub const NO_VERSION: &str = "NoVersion";
+
+/// Reason of an [`ErrorCode::ResourceConflict`] for a function that is still being created.
+pub const FUNCTION_PENDING: &str = "FunctionPending";
+
+/// Reason of an [`ErrorCode::InvalidParameterValue`] that AWS sends without a `Type`.
+pub const UNTYPED: &str = "Untyped";
 
 /// A result with this error.
 pub type Result<T, E = Error> = std::result::Result<T, E>;

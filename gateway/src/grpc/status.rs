@@ -37,7 +37,7 @@ pub(super) fn status(error: &ApiError) -> Status {
         ERROR_CODE_KEY,
         MetadataValue::from_static(error.code().name),
     );
-    if let Some(reason) = error.reason() {
+    if let Some(reason) = error.reason().filter(|_| error.code().body.has_reason) {
         metadata.insert(REASON_KEY, MetadataValue::from_static(reason));
     }
     status

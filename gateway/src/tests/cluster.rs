@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::stream;
 use hearth_aws_protocol::sigv4::{SecretKey, Signer, sign};
 use hearth_core::control::{AccountSummary, ControlReply, ControlRequest};
-use hearth_core::error::{Error, ErrorCode, NOT_DONE};
+use hearth_core::error::{Error, ErrorCode, NO_FUNCTION, NOT_DONE};
 use hearth_core::function::Function;
 use hearth_core::name::FunctionName;
 use hearth_core::store::Page;
@@ -74,7 +74,7 @@ struct SharedController(Arc<FakeController>);
 /// Returns the controllers' error for a missing function.
 fn missing(name: &FunctionName) -> Error {
     let arn = format!("arn:aws:lambda:us-east-1:000000000000:function:{name}");
-    Error::new(ErrorCode::NotFound, format!("Function not found: {arn}"))
+    Error::new(ErrorCode::NotFound, format!("Function not found: {arn}")).with_reason(NO_FUNCTION)
 }
 
 impl FakeController {

@@ -4,9 +4,9 @@
 use hearth_aws_protocol::ApiError;
 use hearth_core::attached::FunctionSettingsChange;
 use hearth_core::control::ControlRequest;
-use hearth_core::error::ErrorCode;
+use hearth_core::error::{ErrorCode, NO_FUNCTION, NO_VERSION};
 use hearth_core::function::Function;
-use hearth_core::name::{FunctionRef, function_arn};
+use hearth_core::name::FunctionRef;
 use hearth_core::tenant;
 use hearth_kit::{Context, TransactionBuilder};
 
@@ -78,24 +78,13 @@ pub(super) async fn read_or(
     missing: &str,
 ) -> Result<Function, ApiError> {
     let found = read(cx, function).await;
-    found.map_err(|error| if_missing(cx, function, error, missing))
+    found.map_err(|error| if_missing(error, missing))
 }
 
-/// If `error` says that the function was not found, replaces its message with `missing`, which is
-/// AWS's message for the operation. Other errors are returned unchanged.
-pub(super) fn if_missing(
-    cx: &Context,
-    function: &FunctionRef,
-    error: ApiError,
-    missing: &str,
-) -> ApiError {
-    let arn = function_arn(&cx.region, &function.account, &function.name);
-    let is_missing = error.code() == codes::RESOURCE_NOT_FOUND
-        && error
-            .message()
-            .strip_prefix("Function not found: ")
-            .is_some_and(|named| named.starts_with(&arn));
-    if is_missing {
+/// If the function or its version was not found, replaces the error's message with `missing`, which
+/// is AWS's message for the operation. Other errors are returned unchanged.
+pub(super) fn if_missing(error: ApiError, missing: &str) -> ApiError {
+    if matches!(error.reason(), Some(NO_FUNCTION | NO_VERSION)) {
         ApiError::new(codes::RESOURCE_NOT_FOUND, missing)
     } else {
         error

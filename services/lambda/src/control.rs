@@ -2,7 +2,7 @@
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::control::{ControlReply, ControlRequest, VersionChange};
-use hearth_core::error::ErrorCode;
+use hearth_core::error::NO_FUNCTION;
 use hearth_core::function::Function;
 use hearth_core::name::FunctionRef;
 use hearth_kit::Context;
@@ -27,11 +27,11 @@ pub(crate) async fn control(
         .controllers
         .execute(request)
         .await
-        .map_err(|error| match error.code {
+        .map_err(|error| match error.reason.as_deref() {
             // The controllers' message names the function without a qualifier, so rebuild the error
             // with the qualifier from the request.
-            ErrorCode::NotFound if error.message == unqualified_text(cx, named) => {
-                api_error(hearth_routing::not_found(named, &cx.region))
+            Some(NO_FUNCTION) => {
+                api_error(hearth_routing::not_found(named, &cx.region)).with_reason(NO_FUNCTION)
             }
             _ => {
                 let arn = named.arn(&cx.region);
@@ -44,14 +44,6 @@ pub(crate) async fn control(
         functions.lookups.mark_created(&key);
     }
     Ok(reply)
-}
-
-fn unqualified_text(cx: &Context, function: &FunctionRef) -> String {
-    let function = FunctionRef {
-        qualifier: None,
-        ..function.clone()
-    };
-    hearth_routing::not_found(&function, &cx.region).message
 }
 
 /// Like [`control`], but for operations whose reply is a function.

@@ -2,7 +2,7 @@
 
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::control::{ControlRequest, VersionChange};
-use hearth_core::error::{Error, ErrorCode};
+use hearth_core::error::{Error, ErrorCode, FUNCTION_PENDING, NO_FUNCTION, NO_VERSION, UNTYPED};
 use hearth_core::function::ENVIRONMENT_IS_ENCRYPTED;
 use hearth_core::vpc::NO_ADDRESS;
 use hearth_routing::InvokeError;
@@ -12,18 +12,6 @@ use crate::codes;
 /// The number of seconds after which a client is told to retry if the cluster cannot serve its
 /// request now.
 const RETRY_AFTER_S: u32 = 1;
-
-/// The messages of `InvalidParameterValueException` that AWS sends without a `Type`.
-const UNTYPED: [&str; 4] = [
-    "Specified ReservedConcurrentExecutions",
-    "Specified ConcurrentExecutions",
-    " ReservedConcurrentExecutions",
-    "$LATEST is not supported for an alias",
-];
-
-/// The error message with which the controllers reject a request for a function that is still being
-/// created. AWS uses the same message for invocations.
-const PENDING: &str = "The operation cannot be performed at this time. The function is currently in the following state: Pending";
 
 /// Returns an `InvalidParameterValueException`.
 pub(crate) fn invalid(text: impl Into<String>) -> ApiError {
@@ -53,13 +41,20 @@ pub fn api_error(error: Error) -> ApiError {
         }
         ErrorCode::Internal => ApiError::new(codes::SERVICE, message),
         ErrorCode::InvalidCodeSignature => ApiError::new(codes::INVALID_CODE_SIGNATURE, message),
-        ErrorCode::InvalidParameterValue => {
-            let untyped = UNTYPED.iter().any(|text| message.starts_with(text));
-            let error = invalid(message);
-            if untyped { error.without_type() } else { error }
+        ErrorCode::InvalidParameterValue if reason.as_deref() == Some(UNTYPED) => {
+            invalid(message).without_type()
         }
-        ErrorCode::LimitExceeded | ErrorCode::MalformedPolicy => invalid(message),
-        ErrorCode::NotFound => ApiError::new(codes::RESOURCE_NOT_FOUND, message),
+        ErrorCode::InvalidParameterValue
+        | ErrorCode::LimitExceeded
+        | ErrorCode::MalformedPolicy => invalid(message),
+        ErrorCode::NotFound => {
+            let error = ApiError::new(codes::RESOURCE_NOT_FOUND, message);
+            match reason.as_deref() {
+                Some(NO_FUNCTION) => error.with_reason(NO_FUNCTION),
+                Some(NO_VERSION) => error.with_reason(NO_VERSION),
+                _ => error,
+            }
+        }
         ErrorCode::NotImplemented => ApiError::not_implemented(message),
         ErrorCode::PolicyTooLong => ApiError::new(codes::POLICY_LENGTH_EXCEEDED, message),
         ErrorCode::PreconditionFailed => ApiError::new(codes::PRECONDITION_FAILED, message),
@@ -91,9 +86,7 @@ pub(super) fn from_kit_error(error: ApiError) -> ApiError {
 }
 
 /// Translates the error for updating or publishing a function that is still being created to AWS's
-/// message, which tools match on to decide whether to retry. The controllers cannot return that
-/// message themselves, because they store their rejections, and controllers of different releases
-/// must store identical ones.
+/// message, which tools match on to decide whether to retry.
 pub(super) fn translate_update_error(request: &ControlRequest, arn: &str, error: Error) -> Error {
     let request = match request {
         ControlRequest::WithDocuments { first, .. } => first,
@@ -109,7 +102,7 @@ pub(super) fn translate_update_error(request: &ControlRequest, arn: &str, error:
                 ..
             }
     );
-    if !is_update || error.message != PENDING {
+    if !is_update || error.reason.as_deref() != Some(FUNCTION_PENDING) {
         return error;
     }
     let message = format!(
@@ -210,8 +203,8 @@ mod tests {
                 name: "f".parse().unwrap(),
                 change,
             };
-            let rejected = Error::new(ErrorCode::ResourceConflict, PENDING);
-            translate_update_error(&request, "arn", rejected).message
+            let rejected = Error::new(ErrorCode::ResourceConflict, "pending");
+            translate_update_error(&request, "arn", rejected.with_reason(FUNCTION_PENDING)).message
         };
         let published = message(VersionChange::Publish {
             code_sha256: None,
@@ -219,15 +212,13 @@ mod tests {
             revision_id: None,
         });
         assert!(published.contains("The resource arn is currently in"));
-        assert_eq!(message(VersionChange::Delete { version: 1 }), PENDING);
+        assert_eq!(message(VersionChange::Delete { version: 1 }), "pending");
     }
 
     #[test]
-    fn a_few_texts_have_no_type() {
-        let text = "Specified ReservedConcurrentExecutions for function decreases account's UnreservedConcurrentExecution below its minimum value of [100].";
-        let error = api_error(Error::new(ErrorCode::InvalidParameterValue, text));
-        assert_eq!(error.error_type(), None);
-        let error = api_error(Error::new(ErrorCode::InvalidParameterValue, "other"));
-        assert_eq!(error.error_type(), Some("User"));
+    fn the_reason_decides_whether_an_error_has_a_type() {
+        let error = Error::new(ErrorCode::InvalidParameterValue, "text");
+        assert_eq!(api_error(error.clone()).error_type(), Some("User"));
+        assert_eq!(api_error(error.with_reason(UNTYPED)).error_type(), None);
     }
 }

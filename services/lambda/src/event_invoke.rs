@@ -66,7 +66,7 @@ async fn set(
         is_update,
     };
     let changed = change(cx, &function, set).await;
-    let changed = changed.map_err(|error| if_missing(cx, &function, error, NO_FUNCTION))?;
+    let changed = changed.map_err(|error| if_missing(error, NO_FUNCTION))?;
     show(cx, &changed, &function)
 }
 
@@ -133,7 +133,7 @@ pub(super) async fn delete(
     };
     let missing = not_found_message(cx, &function);
     let deleted = change(cx, &function, delete).await;
-    deleted.map_err(|error| if_missing(cx, &function, error, &missing))?;
+    deleted.map_err(|error| if_missing(error, &missing))?;
     Ok(())
 }
 

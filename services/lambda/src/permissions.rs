@@ -5,6 +5,7 @@
 use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
 use hearth_core::attached::FunctionSettingsChange;
+use hearth_core::error::NO_FUNCTION;
 use hearth_core::function::Function;
 use hearth_core::ids::Version;
 use hearth_core::name::{FunctionRef, Qualifier, function_arn};
@@ -94,7 +95,7 @@ pub(super) async fn remove(cx: &Context, input: RemovePermissionRequest) -> Resu
     };
     let removed = change(cx, &unqualified, removed).await;
     removed.map_err(|error| {
-        if error.message() == format!("Function not found: {arn}") {
+        if error.reason() == Some(NO_FUNCTION) {
             ApiError::new(
                 codes::RESOURCE_NOT_FOUND,
                 format!("No policy found for: {arn}"),
@@ -146,7 +147,7 @@ pub(super) async fn put_document(
         revision_id: input.revision_id,
     };
     let changed = change(cx, &function, replaced).await;
-    let changed = changed.map_err(|error| if_missing(cx, &function, error, NOT_FOUND))?;
+    let changed = changed.map_err(|error| if_missing(error, NOT_FOUND))?;
     let (policy, revision_id) = to_output(&changed, &function)?;
     Ok(PutResourcePolicyResponse {
         policy: Some(policy.text()),
@@ -165,7 +166,7 @@ pub(super) async fn delete_document(
         revision_id: input.revision_id,
     };
     let removed = change(cx, &function, removed).await;
-    removed.map_err(|error| if_missing(cx, &function, error, NOT_FOUND))?;
+    removed.map_err(|error| if_missing(error, NOT_FOUND))?;
     Ok(())
 }
 

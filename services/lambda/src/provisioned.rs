@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::control::{ControlReply, ControlRequest, VersionChange};
+use hearth_core::error::NO_FUNCTION;
 use hearth_core::function::Function;
 use hearth_core::ids::{UnixMs, Version};
 use hearth_core::name::{FunctionRef, Qualifier, function_arn};
@@ -155,7 +156,7 @@ async fn change(
 
 /// Translates the error for a missing function or alias. AWS names the alias in both cases.
 fn translate_not_found(cx: &Context, function: &FunctionRef, error: ApiError) -> ApiError {
-    let is_missing = error.message().starts_with("Function not found: ");
+    let is_missing = error.reason() == Some(NO_FUNCTION);
     match &function.qualifier {
         Some(qualifier @ Qualifier::Alias(_)) if is_missing => not_found(cx, function, qualifier),
         _ => error,

@@ -39,7 +39,7 @@ pub(super) async fn create(
         members: members(Some(input.auth_type), input.cors, input.invoke_mode)?,
     };
     let created = change(cx, &function, create).await;
-    let created = created.map_err(|error| if_missing(cx, &function, error, NO_FUNCTION))?;
+    let created = created.map_err(|error| if_missing(error, NO_FUNCTION))?;
     let output = to_output(cx, &created, &function)?;
     Ok(CreateFunctionUrlConfigResponse {
         function_url: output.function_url,
@@ -72,7 +72,7 @@ pub(super) async fn update(
         members: members(input.auth_type, input.cors, input.invoke_mode)?,
     };
     let changed = change(cx, &function, update).await;
-    let changed = changed.map_err(|error| if_missing(cx, &function, error, NO_FUNCTION))?;
+    let changed = changed.map_err(|error| if_missing(error, NO_FUNCTION))?;
     let output = to_output(cx, &changed, &function)?;
     Ok(UpdateFunctionUrlConfigResponse {
         function_url: output.function_url,
@@ -114,7 +114,7 @@ pub(super) async fn delete(
         qualifier: function.qualifier.clone(),
     };
     let deleted = change(cx, &function, delete).await;
-    deleted.map_err(|error| if_missing(cx, &function, error, NO_URL))?;
+    deleted.map_err(|error| if_missing(error, NO_URL))?;
     Ok(())
 }
 

@@ -15,6 +15,9 @@ use super::workers;
 use super::workers::{WorkerListing, WorkerLogGroup, WorkerLogStream};
 use crate::codes;
 
+/// The reason of the error for an account that has reached its limit of log groups.
+const TOO_MANY_GROUPS: &str = "TooManyGroups";
+
 /// A group with its settings.
 #[derive(Debug)]
 pub(super) struct Group {
@@ -175,9 +178,8 @@ pub(super) async fn change(
         match cx.commit(plan).await {
             Ok(true) => return Ok(changed),
             Ok(false) => {}
-            // The commit hit the account's group limit. The message is compared because a full
-            // cluster returns the same error code, and that case must not evict a deletion record.
-            Err(error) if has_capacity && error.message() == full().message() => {
+            // A full cluster returns the same code, and must not evict a deletion record.
+            Err(error) if has_capacity && error.reason() == Some(TOO_MANY_GROUPS) => {
                 has_capacity = false;
             }
             Err(error) => return Err(error),
@@ -188,7 +190,7 @@ pub(super) async fn change(
 
 /// Returns AWS's error for an account that has reached its limit of log groups.
 fn full() -> ApiError {
-    ApiError::new(shared::LIMIT_EXCEEDED, "Resource limit exceeded.")
+    ApiError::new(shared::LIMIT_EXCEEDED, "Resource limit exceeded.").with_reason(TOO_MANY_GROUPS)
 }
 
 fn check_tags(group: &LogGroup) -> Result<(), ApiError> {

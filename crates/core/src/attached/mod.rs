@@ -12,7 +12,7 @@ pub use event_invoke::{Destinations, EventInvokeConfig, EventInvokeFields};
 use serde::{Deserialize, Serialize};
 pub use urls::{Cors, InvokeMode, NO_FUNCTION, NO_URL, UrlAuth, UrlConfig, UrlFields};
 
-use crate::error::{Error, ErrorCode, Result};
+use crate::error::{Error, ErrorCode, NO_VERSION, Result};
 use crate::function::Function;
 use crate::ids::{UnixMs, Version};
 use crate::name::{Qualifier, function_arn};
@@ -267,10 +267,12 @@ impl Function {
             return Ok(());
         }
         let arn = self.arn_named(qualifier, region);
-        Err(not_found(match qualifier {
-            Some(Qualifier::Alias(_)) => format!("Cannot find alias arn: {arn}"),
-            Some(Qualifier::Version(_)) | None => format!("Function not found: {arn}"),
-        }))
+        Err(match qualifier {
+            Some(Qualifier::Alias(_)) => not_found(format!("Cannot find alias arn: {arn}")),
+            Some(Qualifier::Version(_)) | None => {
+                not_found(format!("Function not found: {arn}")).with_reason(NO_VERSION)
+            }
+        })
     }
 }
 
