@@ -1,7 +1,7 @@
 //! The log database engine based on sled. It stores opaque keys and values, whose format the log
 //! store defines.
 
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -104,22 +104,32 @@ fn to_io_error(error: sled::Error) -> io::Error {
 }
 
 fn open_db(dir: &Path) -> io::Result<sled::Db> {
+    wait_for_lock(dir, LOCK_ATTEMPTS)?;
+    remove_torn(dir)?;
     let config = sled::Config::default()
         .path(dir)
         .mode(sled::Mode::LowSpace)
         .cache_capacity(CACHE_BYTES)
         .flush_every_ms(None);
-    let mut attempt = 1;
-    loop {
-        remove_torn(dir)?;
-        match config.open() {
-            Err(sled::Error::Io(error)) if is_locked(&error) && attempt < LOCK_ATTEMPTS => {
-                attempt += 1;
-                std::thread::park_timeout(LOCK_PAUSE);
-            }
-            other => return other.map_err(to_io_error),
+    config.open().map_err(to_io_error)
+}
+
+/// Waits until the lock on sled's data file is free. sled reports a held lock only as text.
+fn wait_for_lock(dir: &Path, attempts: u32) -> io::Result<()> {
+    let path = dir.join("db");
+    if !path.try_exists()? {
+        return Ok(());
+    }
+    let file = File::options().write(true).open(&path)?;
+    for _ in 0..attempts {
+        match file.try_lock() {
+            Ok(()) => return file.unlock(),
+            Err(TryLockError::WouldBlock) => std::thread::park_timeout(LOCK_PAUSE),
+            Err(TryLockError::Error(error)) => return Err(error),
         }
     }
+    let text = format!("another process has the lock on {}", path.display());
+    Err(io::Error::new(io::ErrorKind::WouldBlock, text))
 }
 
 /// Deletes incomplete page snapshot files, which sled leaves behind when the disk is full or the
@@ -136,8 +146,15 @@ fn remove_torn(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether an error means that sled could not acquire its file lock. sled reports that as an error
-/// of kind `Other` whose text mentions the lock.
-fn is_locked(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::WouldBlock || error.to_string().contains("acquire lock")
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lock_of_an_open_database_is_detected() {
+        let dir = tempfile::tempdir().unwrap();
+        let _open = SledEngine::open(dir.path()).unwrap();
+        let error = wait_for_lock(dir.path(), 1).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::WouldBlock);
+    }
 }
