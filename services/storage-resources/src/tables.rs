@@ -242,11 +242,11 @@ pub(super) async fn update_table(job: &ResourceJob<'_>) -> Result<PhysicalResour
         .collect::<Vec<_>>()
     {
         change["TableName"] = name.into();
-        let ends_encryption = change["SSESpecification"]["Enabled"] == false;
+        let ends_encryption = change["SSESpecification"] == json!({ "Enabled": false });
         match job.call("dynamodb", "UpdateTable", change).await {
             // A server that does not support changing the encryption ignores that member, and so
-            // rejects the call as having no changes. That error is ignored.
-            Err(failure) if ends_encryption && failure.message.starts_with("At least one of") => {}
+            // rejects the call as having no changes. Nothing else in this call can be invalid.
+            Err(failure) if ends_encryption && failure.code == "ValidationException" => {}
             response => drop(response?),
         }
         active_table(job, name).await?;
