@@ -191,6 +191,7 @@ impl ObjectBlobs {
 
 /// Whether an error means that the store does not support conditional requests. S3-compatible
 /// stores report that with status 501, which the client library exposes only in the error text.
+/// `tests/blobs_contract.rs` provokes that error.
 fn has_no_conditions(error: &object_store::Error) -> bool {
     match error {
         object_store::Error::NotImplemented { .. } => true,

@@ -367,8 +367,8 @@ fn run<I: DeserializeOwned, O: Serialize>(
         .map_err(|error| DynoxideError::InternalServerError(error.to_string()))
 }
 
-/// Converts the message of a deserialization error to the error for the client. For some errors,
-/// dynoxide puts the error kind at the start of the message.
+/// Converts the message of a deserialization error to the error for the client. serde's errors have
+/// only a text, at whose start dynoxide may put a kind. A test provokes each text that is matched.
 fn unreadable(text: &str) -> DynoxideError {
     let text = text.split(" at line ").next().unwrap_or_default();
     let is_invalid = |text: &str| {
@@ -568,21 +568,23 @@ mod tests {
     #[test]
     fn requests_that_cannot_be_read_have_errors_of_dynamodb() {
         let database = Database::memory().unwrap();
-        let error = |text| call(&database, "GetItem", text).unwrap().unwrap_err();
-        for (text, expected) in [
-            ("{", "SerializationException"),
-            (r#"{"TableName": 7}"#, "SerializationException"),
-            (
-                r#"{"TableName": "none", "Key": {"id": {}}}"#,
-                "ValidationException",
-            ),
-            (
-                r#"{"TableName": "none", "Key": {"id": {"S": "a"}}}"#,
-                "ResourceNotFoundException",
-            ),
+        let key = |value: &str| format!(r#"{{"TableName": "none", "Key": {{"id": {value}}}}}"#);
+        let index =
+            r#"{"GlobalSecondaryIndexUpdates":[{"Create":{"KeySchema":[{"KeyType":"X"}]}}]}"#;
+        for (operation, text, expected) in [
+            ("GetItem", "{", "Serialization"),
+            ("GetItem", r#"{"TableName": 7}"#, "Serialization"),
+            ("GetItem", key(r#"{"BOOL": 7}"#).as_str(), "Serialization"),
+            ("GetItem", key("{}").as_str(), "Validation"),
+            ("GetItem", key(r#"{"S": "a"}"#).as_str(), "ResourceNotFound"),
+            ("DescribeTimeToLive", "{}", "Validation"),
+            ("UpdateTimeToLive", "{}", "Validation"),
+            ("UpdateTimeToLive", r#"{"TableName": null}"#, "Validation"),
+            ("UpdateTable", index, "Validation"),
         ] {
-            let found = error(text);
-            assert!(found.error_type().ends_with(expected), "{text}: {found:?}");
+            let found = call(&database, operation, text).unwrap().unwrap_err();
+            assert!(found.error_type().contains(expected), "{text}: {found:?}");
+            assert!(!found.to_string().contains("SERIALIZATION"), "{found}");
         }
         assert!(call(&database, "DescribeBackup", "{}").is_none());
     }

@@ -370,7 +370,8 @@ fn remove(path: &Path) {
     }
 }
 
-/// Returns the error for a body that did not arrive as it was declared.
+/// Returns the error for a body that did not arrive as it was declared. The type of s3s's error is
+/// private, so its text is matched. A test of this module's parent provokes that error.
 fn body_error(error: &(dyn std::error::Error + Send + Sync)) -> S3Error {
     let text = error.to_string();
     if text.contains("Sha256Mismatch") {

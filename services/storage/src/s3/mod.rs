@@ -177,6 +177,7 @@ mod tests {
     use std::sync::Arc;
 
     use futures::StreamExt as _;
+    use hearth_aws_protocol::sigv4::{self, SecretKey, Signer};
     use hearth_node::NodeEnv;
     use hearth_node::credentials::Vault;
     use http::{Extensions, HeaderMap, Method, Uri};
@@ -323,6 +324,33 @@ mod tests {
         };
         deletions::delete(&store, object).await.unwrap();
         assert_eq!(files(dir.path()), 0);
+    }
+
+    #[tokio::test]
+    async fn a_body_that_differs_from_its_signed_digest_has_its_own_error() {
+        let dir = tempfile::tempdir().unwrap();
+        let operations = super::S3Operations(with_bucket(dir.path()).await);
+        let mut builder = s3s::service::S3ServiceBuilder::new(operations);
+        builder.set_auth(s3s::auth::SimpleAuth::from_single("id", "secret"));
+        let request = http::Request::put("/bucket/k")
+            .header("host", "localhost")
+            .header("content-length", "5")
+            .header(sigv4::CONTENT_SHA256, hex::encode(sigv4::digest(b"right")));
+        let (mut parts, body) = request.body("wrong".to_owned()).unwrap().into_parts();
+        let signer = Signer {
+            access_key_id: "id",
+            secret: &SecretKey::new("secret"),
+            session_token: None,
+            region: "us-east-1",
+            service: "s3",
+        };
+        let since = std::time::Duration::from_millis(NodeEnv::system().clock.unix_ms());
+        let now = time::OffsetDateTime::UNIX_EPOCH + since;
+        sigv4::sign(&mut parts, b"right", signer, now).unwrap();
+        let request = http::Request::from_parts(parts, Body::from(body));
+        let response = builder.build().call(request).await.unwrap();
+        let text = String::from_utf8(response.body().bytes().unwrap().to_vec()).unwrap();
+        assert!(text.contains("XAmzContentSHA256Mismatch"), "{text}");
     }
 
     #[tokio::test]
