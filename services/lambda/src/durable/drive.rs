@@ -292,7 +292,7 @@ pub(super) fn outcome(head: &ExecutionRecord, state: &State) -> InvokeOutcome {
 /// Delivers a completed execution's result to its receiver, and records that.
 async fn finish(cx: &Context, job: &Job, draft: &ExecutionDraft) -> Result<(), ApiError> {
     match &draft.head.info.receiver {
-        ResultReceiver::Nobody => {
+        ResultReceiver::None => {
             send_status(cx, &draft.head).await;
             return Ok(());
         }

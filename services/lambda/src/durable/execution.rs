@@ -63,7 +63,7 @@ pub(super) struct ExecutionInfo {
 /// The receiver of an execution's result, besides the clients that request it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum ResultReceiver {
-    Nobody,
+    None,
     /// The result goes to the destinations that the function has for asynchronous invocations.
     Destinations,
     /// The result completes a chained invocation in another execution.
@@ -151,7 +151,7 @@ impl ExecutionRecord {
     /// Whether the execution is overdue, which means that it has no job. That happens if a gateway
     /// fails between changing an execution and queuing the job for the change.
     pub(super) fn is_orphaned(&self, now: u64) -> bool {
-        let is_owed = !self.job.is_empty() && self.info.receiver != ResultReceiver::Nobody;
+        let is_owed = !self.job.is_empty() && self.info.receiver != ResultReceiver::None;
         let since = match self.ended {
             Some(completed) => is_owed.then_some(completed),
             None => self.run.is_none().then_some(self.times.due),

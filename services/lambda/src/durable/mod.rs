@@ -127,7 +127,7 @@ mod tests {
                 started: START,
                 timeout_s: 600,
                 retention_days: 1,
-                receiver: ResultReceiver::Nobody,
+                receiver: ResultReceiver::None,
             };
             Self {
                 draft: ExecutionDraft::begin(info, text("{}")),

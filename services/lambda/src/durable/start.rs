@@ -183,7 +183,7 @@ impl DurableExecutions for Executions {
         let receiver = if start.is_event {
             ResultReceiver::Destinations
         } else {
-            ResultReceiver::Nobody
+            ResultReceiver::None
         };
         let name = start.name;
         let started = begin(&cx, call, StartParams { name, receiver }).await;

@@ -483,7 +483,7 @@ impl Extensions {
         {
             shutdown::ExtensionPresence::External
         } else if self.list.is_empty() {
-            shutdown::ExtensionPresence::Nobody
+            shutdown::ExtensionPresence::None
         } else {
             shutdown::ExtensionPresence::Internal
         }

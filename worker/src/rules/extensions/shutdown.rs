@@ -21,7 +21,7 @@ pub const LONGEST_US: u64 = ExtensionPresence::External.budget_us() + STARVED_MA
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExtensionPresence {
     /// No extension.
-    Nobody,
+    None,
     /// Internal extensions only.
     Internal,
     /// At least one external extension.
@@ -32,7 +32,7 @@ impl ExtensionPresence {
     /// Returns the duration of the shutdown phase in microseconds.
     pub(crate) const fn budget_us(self) -> u64 {
         match self {
-            Self::Nobody => 0,
+            Self::None => 0,
             Self::Internal => 500_000,
             Self::External => 2_000_000,
         }
@@ -42,7 +42,7 @@ impl ExtensionPresence {
     /// or all of the phase without external extensions.
     fn runtime_us(self) -> u64 {
         match self {
-            Self::Nobody | Self::Internal => self.budget_us(),
+            Self::None | Self::Internal => self.budget_us(),
             Self::External => self.budget_us() * 3 / 10,
         }
     }
@@ -122,7 +122,7 @@ impl Shutdown {
             starved_before_us: starved_us,
             starved_us: 0,
         };
-        let step = if presence == ExtensionPresence::Nobody {
+        let step = if presence == ExtensionPresence::None {
             shutdown.end()
         } else if is_runtime_alive {
             ShutdownStep::TerminateRuntime
@@ -191,7 +191,7 @@ impl Shutdown {
                 self.stage = ShutdownStage::Extensions;
                 ShutdownStep::NotifyExtensions
             }
-            ExtensionPresence::Nobody | ExtensionPresence::Internal => self.end(),
+            ExtensionPresence::None | ExtensionPresence::Internal => self.end(),
         }
     }
 
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn the_time_for_a_shutdown_depends_on_the_extensions() {
-        let (over, step) = begin(ExtensionPresence::Nobody, true);
+        let (over, step) = begin(ExtensionPresence::None, true);
         assert_eq!((over.at_us(), step), (None, ShutdownStep::KillAll));
         let (mut internal, step) = begin(ExtensionPresence::Internal, true);
         assert_eq!(
