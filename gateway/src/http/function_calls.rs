@@ -4,6 +4,7 @@
 use std::sync::{Arc, OnceLock};
 
 use hearth_aws_protocol::ApiError;
+use hearth_core::policy::DenialMessage;
 use hearth_kit::{AccessQuery, Caller, Context, Identity, PermissionEvaluator, Permissions};
 use hearth_records::{CallRecord, Decision, ErrorSummary, Record, RecordClass, TraceHeader};
 use hearth_routing::{FunctionKey, VersionEntry};
@@ -34,16 +35,6 @@ impl AccessCheck {
             action: shorten(action),
             resource: shorten(resource),
         }
-    }
-
-    /// Reads AWS's message for a denial. All services use it, also for their resource policies.
-    fn from_denial(message: &str) -> Option<Self> {
-        let (_, rest) = message.split_once(" is not authorized to perform: ")?;
-        let (action, rest) = rest.split_once(" on resource: ")?;
-        let reason = rest
-            .rfind(" because no ")
-            .max(rest.rfind(" with an explicit deny"));
-        Some(Self::new(action, &rest[..reason.unwrap_or(rest.len())]))
     }
 }
 
@@ -99,7 +90,8 @@ impl FunctionCall {
         let name = error.code().name;
         let is_denial = error.status() == StatusCode::FORBIDDEN || name.contains("AccessDenied");
         if is_denial {
-            let stated = AccessCheck::from_denial(error.message());
+            let stated = DenialMessage::parse(error.message());
+            let stated = stated.map(|denial| AccessCheck::new(denial.action, denial.resource));
             self.denial = stated.or_else(|| self.first_check.get().cloned());
         }
         self.error = Some(ErrorSummary::new(
@@ -177,23 +169,5 @@ impl PermissionEvaluator for ObservedPermissions {
 
     fn resource_policy_allows(&self, query: &AccessQuery<'_>) -> bool {
         self.permissions.resource_policy_allows(query)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_denial_names_its_action_and_resource() {
-        let start = "User: u is not authorized to perform: s3:GetObject on resource: arn:b/a key";
-        for reason in [
-            "",
-            " because no session policy allows",
-            " with an explicit deny in a",
-        ] {
-            let check = AccessCheck::from_denial(&format!("{start}{reason}"));
-            assert_eq!(check, Some(AccessCheck::new("s3:GetObject", "arn:b/a key")));
-        }
     }
 }

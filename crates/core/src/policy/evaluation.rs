@@ -31,6 +31,28 @@ pub enum PolicySource {
     Resource,
 }
 
+impl PolicySource {
+    const ALL: [Self; 4] = [
+        Self::Identity,
+        Self::Boundary,
+        Self::Session,
+        Self::Resource,
+    ];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Identity => "identity-based policy",
+            Self::Boundary => "permissions boundary",
+            Self::Session => "session policy",
+            Self::Resource => "resource-based policy",
+        }
+    }
+}
+
+/// The words that introduce the cause in the message of a denial.
+const EXPLICIT: &str = " with an explicit deny in ";
+const IMPLICIT: &str = " because no ";
+
 /// The reason for a denial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AccessDenial {
@@ -59,21 +81,48 @@ impl AccessDenial {
         let begin = format!(
             "User: {caller} is not authorized to perform: {action} on resource: {resource}"
         );
-        let by = match self.by {
-            PolicySource::Identity => "identity-based policy",
-            PolicySource::Boundary => "permissions boundary",
-            PolicySource::Session => "session policy",
-            PolicySource::Resource => "resource-based policy",
-        };
+        let by = self.by.name();
         if self.is_explicit {
             let article = match self.by {
                 PolicySource::Identity => "an",
                 PolicySource::Boundary | PolicySource::Session | PolicySource::Resource => "a",
             };
-            format!("{begin} with an explicit deny in {article} {by}")
+            format!("{begin}{EXPLICIT}{article} {by}")
         } else {
-            format!("{begin} because no {by} allows the {action} action")
+            format!("{begin}{IMPLICIT}{by} allows the {action} action")
         }
+    }
+}
+
+/// The parts of AWS's message for a denial. Only the message survives a call between services, so
+/// diagnostics read it here. It never decides the outcome of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DenialMessage<'a> {
+    pub action: &'a str,
+    pub resource: &'a str,
+    /// The kind of policy that lacks an `Allow`, if the message names one.
+    pub not_allowed_by: Option<PolicySource>,
+    /// The description of the policy that has a `Deny`, if the message has one.
+    pub denied_by: Option<&'a str>,
+}
+
+impl<'a> DenialMessage<'a> {
+    /// Parses a message in the form of [`AccessDenial::text`]. The cause at its end is optional.
+    pub fn parse(message: &'a str) -> Option<Self> {
+        let (_, rest) = message.split_once(" is not authorized to perform: ")?;
+        let (action, rest) = rest.split_once(" on resource: ")?;
+        let start = rest.rfind(IMPLICIT).max(rest.rfind(EXPLICIT));
+        let (resource, cause) = rest.split_at(start.unwrap_or(rest.len()));
+        let not_allowed_by = cause.strip_prefix(IMPLICIT).and_then(|cause| {
+            let mut sources = PolicySource::ALL.into_iter();
+            sources.find(|source| cause.starts_with(source.name()))
+        });
+        Some(Self {
+            action,
+            resource,
+            not_allowed_by,
+            denied_by: cause.strip_prefix(EXPLICIT),
+        })
     }
 }
 
@@ -199,6 +248,14 @@ mod tests {
                     callers[0]
                 );
                 assert_eq!(text.strip_prefix(&begin), Some(expected), "{case:?}");
+                let parsed = DenialMessage::parse(&text).unwrap();
+                assert_eq!((parsed.action, parsed.resource), (request.action, ARN));
+                assert_eq!(parsed.denied_by.is_some(), rejection.is_explicit);
+                let implicit = (!rejection.is_explicit).then_some(rejection.by);
+                assert_eq!(parsed.not_allowed_by, implicit);
+                let without_cause = begin + "key";
+                let parsed = DenialMessage::parse(&without_cause).unwrap();
+                assert_eq!(parsed.resource, format!("{ARN} key"));
             }
         }
     }

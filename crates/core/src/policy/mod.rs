@@ -23,7 +23,7 @@ mod shared_issuers;
 use std::collections::BTreeMap;
 
 use condition::Operator;
-pub use evaluation::{AccessDecision, AccessDenial, Policies, PolicySource};
+pub use evaluation::{AccessDecision, AccessDenial, DenialMessage, Policies, PolicySource};
 pub use explain::DecisiveStatement;
 pub use keys::{FEDERATED_PROVIDER, KNOWN, RESOURCE_TAGS, needs_resource};
 use pattern::Pattern;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hearth_core::limits::MEMORY_PER_VCPU_MIB;
+use hearth_core::policy::{DenialMessage, PolicySource};
 use hearth_records::{CallRecord, Decision, ErrorSummary, InvocationRecord, Outcome};
 
 use crate::Advice;
@@ -38,7 +39,7 @@ pub(super) fn advise(record: &InvocationRecord, calls: &[CallRecord]) -> Vec<Adv
         _ => None,
     });
     let mut all: Vec<_> = denials.take(DENIALS_MAX).collect();
-    let is_denial = |error: &ErrorSummary| error.message.contains("not authorized");
+    let is_denial = |error: &ErrorSummary| DenialMessage::parse(&error.message).is_some();
     if all.is_empty() || !record.error.as_ref().is_some_and(is_denial) {
         let kind = format!("{:?}", record.outcome);
         all.extend(failure(record).map(|text| advice(&kind, "Error", text)));
@@ -60,12 +61,14 @@ fn denial(call: &CallRecord, action: &str) -> Advice {
     let role = call.role_arn.rsplit('/').next().unwrap_or_default();
     let resource = call.resource.as_deref().unwrap_or("*");
     let message = call.error.as_ref().map_or("", |error| &error.message);
-    let remedy = match message.rsplit_once("with an explicit deny in ") {
-        Some((_, policy)) => format!("A Deny in {policy} applies, so another Allow will not help."),
-        None if message.contains("no permissions boundary") => {
+    let stated = DenialMessage::parse(message);
+    let not_allowed_by = stated.and_then(|stated| stated.not_allowed_by);
+    let remedy = match stated.and_then(|stated| stated.denied_by) {
+        Some(policy) => format!("A Deny in {policy} applies, so another Allow will not help."),
+        None if not_allowed_by == Some(PolicySource::Boundary) => {
             "Allow it in the role's permissions boundary.".to_owned()
         }
-        None if message.contains("no resource-based") => {
+        None if not_allowed_by == Some(PolicySource::Resource) => {
             "Allow it in the resource's own policy.".to_owned()
         }
         None if action.starts_with("sts:Assume") => {
