@@ -280,8 +280,8 @@ pub(super) fn rejection(code: ErrorCode, message: impl Into<String>) -> Status {
     to_status(&Error::new(code, message.into()))
 }
 
-/// Wraps a message in a request with a gRPC timeout, so that the peer also stops working on it
-/// after that time.
+/// Wraps a message in a request with a timeout. The client's channel then cancels the call, which
+/// also stops the peer's work. The server does not read the timeout.
 pub(super) fn request<T>(message: T, timeout: Duration) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(timeout);
