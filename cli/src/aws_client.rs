@@ -75,17 +75,20 @@ impl AwsClient {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        self.send(service, request.body(body)?).await
+        read(self.send(service, request.body(body)?).await?).await
     }
 
-    /// Sends a request to Lambda's API, and returns the status and the body of the response.
+    /// Sends a request to Lambda's API, whose responses have an error's code in a header.
     pub(crate) async fn lambda(
         &self,
         method: Method,
         path: &str,
         body: String,
-    ) -> anyhow::Result<(StatusCode, String)> {
-        self.request("lambda", method, path, body).await
+    ) -> anyhow::Result<reqwest::Response> {
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("{}{path}", self.connection.origin));
+        self.send("lambda", request.body(body)?).await
     }
 
     /// Sends a request to a path, and returns the status and the body of the response.
@@ -99,14 +102,14 @@ impl AwsClient {
         let request = Request::builder()
             .method(method)
             .uri(format!("{}{path}", self.connection.origin));
-        self.send(service, request.body(body)?).await
+        read(self.send(service, request.body(body)?).await?).await
     }
 
     async fn send(
         &self,
         service: &str,
         request: Request<String>,
-    ) -> anyhow::Result<(StatusCode, String)> {
+    ) -> anyhow::Result<reqwest::Response> {
         let (mut parts, body) = request.into_parts();
         parts.headers.insert(HOST, self.connection.host.clone());
         let signer = Signer {
@@ -122,10 +125,14 @@ impl AwsClient {
         let mut request = reqwest::Request::try_from(Request::from_parts(parts, body))?;
         *request.timeout_mut() = Some(TIMEOUT);
         let response = self.connection.http.execute(request).await;
-        let response = response.with_context(|| format!("asking {}", self.url()))?;
-        let (status, body) = (response.status(), response.bytes().await?);
-        Ok((status, String::from_utf8_lossy(&body).into_owned()))
+        response.with_context(|| format!("asking {}", self.url()))
     }
+}
+
+/// Returns the status and the body of a response.
+pub(crate) async fn read(response: reqwest::Response) -> anyhow::Result<(StatusCode, String)> {
+    let (status, body) = (response.status(), response.bytes().await?);
+    Ok((status, String::from_utf8_lossy(&body).into_owned()))
 }
 
 /// Parses the JSON body of a response. An empty body, and an error's body that is not JSON, are

@@ -13,12 +13,12 @@ use base64::engine::general_purpose::STANDARD;
 use hearth_aws_protocol::xml::first_text;
 use hearth_node::NodeEnv;
 use hearth_node::config::HumanDuration;
-use http::{Method, StatusCode};
+use http::{HeaderValue, Method, StatusCode};
 use serde_json::{Value, json};
 use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
 
-use crate::aws_client::{AwsClient, json_body};
+use crate::aws_client::{AwsClient, json_body, read};
 use crate::connection::Trust;
 use crate::credentials::{self, Credentials};
 use crate::{role, variable};
@@ -108,12 +108,14 @@ pub(crate) async fn run(args: TryArgs) -> anyhow::Result<()> {
 #[error("{message}: {status}")]
 struct LambdaError {
     status: StatusCode,
+    code: Option<HeaderValue>,
     message: String,
 }
 
-fn is_bad_request(error: &anyhow::Error) -> bool {
+fn is_invalid_parameter(error: &anyhow::Error) -> bool {
     let response = error.downcast_ref::<LambdaError>();
-    response.is_some_and(|response| response.status == StatusCode::BAD_REQUEST)
+    let code = response.and_then(|response| response.code.as_ref());
+    code.is_some_and(|code| code == "InvalidParameterValueException")
 }
 
 /// Returns the root credentials from Hearth's own environment variables, or else from the `AWS_*`
@@ -194,14 +196,20 @@ impl GatewayTarget {
     /// Calls an operation of Lambda at `/2015-03-31/functions{path}`, and returns its output.
     async fn call_lambda(&self, method: Method, path: &str, body: String) -> anyhow::Result<Value> {
         let path = format!("/2015-03-31/functions{path}");
-        let (status, body) = self.client.lambda(method, &path, body).await?;
+        let response = self.client.lambda(method, &path, body).await?;
+        let code = response.headers().get("x-amzn-errortype").cloned();
+        let (status, body) = read(response).await?;
         let output = json_body(status, &body)?;
         if !status.is_success() {
             let message = output["message"]
                 .as_str()
                 .or_else(|| output["Message"].as_str());
             let message = message.unwrap_or(&body).to_owned();
-            bail!(LambdaError { status, message });
+            bail!(LambdaError {
+                status,
+                code,
+                message
+            });
         }
         Ok(output)
     }
@@ -228,7 +236,7 @@ impl GatewayTarget {
             match self.create(name, runtime, &role).await {
                 // Lambda rejects an unusable role like any invalid parameter. If the cause is another
                 // one, the last attempt returns it.
-                Err(error) if is_bad_request(&error) => {}
+                Err(error) if is_invalid_parameter(&error) => {}
                 created => return created,
             }
             if !*has_role {
@@ -292,10 +300,8 @@ impl GatewayTarget {
 
     async fn delete(&self, name: &str) -> anyhow::Result<()> {
         let path = format!("/2015-03-31/functions/{name}");
-        let (status, body) = self
-            .client
-            .lambda(Method::DELETE, &path, String::new())
-            .await?;
+        let deleted = self.client.lambda(Method::DELETE, &path, String::new());
+        let (status, body) = read(deleted.await?).await?;
         let is_gone = status.is_success() || status == StatusCode::NOT_FOUND;
         anyhow::ensure!(is_gone, "cannot delete the function: {body}: {status}");
         Ok(())
