@@ -212,3 +212,24 @@ pub(crate) struct Destination {
 impl DocumentType for Destination {
     const KIND: &'static str = "events/api-destination";
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_policy_denies_all_access() {
+        let value = Bus {
+            policy: Some("{".to_owned()),
+            ..Bus::default()
+        };
+        let view = Bus::view(StoredDocument {
+            name: "bus".to_owned(),
+            revision: 1,
+            value,
+            tags: [].into(),
+            secret: None,
+        });
+        assert_eq!(view, Some(Policy::deny_all()));
+    }
+}

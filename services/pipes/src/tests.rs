@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_kit::testing::{call, fake_service, merged};
-use hearth_kit::{Context, InMemoryPlatform, Service, run};
+use hearth_kit::{AccessQuery, Context, Error, InMemoryPlatform, Permissions, Service, run};
 use hearth_lambda::mapping::{Pipe, queue};
 use http::Response;
 use parking_lot::Mutex;
@@ -126,6 +126,27 @@ impl TestEnv {
 
 fn message(id: &str, body: &Value) -> Value {
     json!({"messageId": id, "body": body.to_string(), "attributes": {"SenderId": "me"}})
+}
+
+#[test]
+fn the_caller_must_be_allowed_to_write_to_the_log_group() {
+    let mut world = TestEnv::new();
+    world.cx.permissions = Permissions::from_evaluator(|query: &AccessQuery<'_>| {
+        if query.action.starts_with("logs:") && !query.resource.ends_with(":own:*") {
+            return Err(Error::access_denied("denied"));
+        }
+        Ok(())
+    });
+    let call = |operation: &str, group: &str| {
+        let arn = format!("arn:aws:logs:us-east-1:123456789012:log-group:{group}");
+        let log = json!({"Level": "ERROR", "CloudwatchLogsLogDestination": {"LogGroupArn": arn}});
+        let pipe = json!({"Name": "p", "RoleArn": ROLE, "Source": QUEUE, "Target": FUNCTION,
+            "LogConfiguration": log});
+        world.call(operation, pipe)
+    };
+    assert_eq!(call("CreatePipe", "other").unwrap_err().1, "denied");
+    call("CreatePipe", "own").unwrap();
+    assert_eq!(call("UpdatePipe", "other").unwrap_err().1, "denied");
 }
 
 #[test]

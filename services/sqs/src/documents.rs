@@ -196,3 +196,15 @@ pub(crate) struct MoveTask {
 impl DocumentType for MoveTask {
     const KIND: &'static str = "sqs/move";
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_policy_denies_all_access() {
+        let queue = r#"{"id":"id","attributes":{"Policy":"{"},"created_ms":0,"modified_ms":0}"#;
+        let view = QueueView::of(serde_json::from_str(queue).unwrap());
+        assert_eq!(view.policy, Some(Policy::deny_all()));
+    }
+}

@@ -8,6 +8,7 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::policy::{Effect, Policy, Principal, Statement};
 
 use super::lookup;
+use super::xml::Element;
 use crate::ProxyHost;
 
 /// The setting that rejects a new public policy.
@@ -65,15 +66,20 @@ pub(crate) async fn check(
         return Ok(());
     }
     let settings = lookup::s3_document(app, &format!("/{bucket}?publicAccessBlock")).await?;
-    let unreadable = || lookup::unreadable(hearth_aws_client::Service::S3);
-    let settings = settings.ok_or_else(unreadable)?;
-    let value = settings.member(setting).map_err(|_| unreadable())?;
-    if value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+    if is_enabled(settings, setting)? {
         return Err(ApiError::access_denied(format!(
             "Public policies are blocked by the {setting} block public access setting."
         )));
     }
     Ok(())
+}
+
+/// Whether a setting is enabled. `settings` is `None` if the server did not return them.
+fn is_enabled(settings: Option<Element>, setting: &str) -> Result<bool, ApiError> {
+    let unreadable = || lookup::unreadable(hearth_aws_client::Service::S3);
+    let settings = settings.ok_or_else(unreadable)?;
+    let value = settings.member(setting).map_err(|_| unreadable())?;
+    Ok(value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")))
 }
 
 #[cfg(test)]
@@ -101,5 +107,14 @@ mod tests {
         ] {
             assert!(!is_open(value), "{value}");
         }
+    }
+
+    #[test]
+    fn unreadable_settings_are_an_error() {
+        let check = |xml: &str| is_enabled(Some(Element::parse(xml.as_bytes()).unwrap()), "B");
+        assert!(check("<a><B>true</B></a>").unwrap());
+        assert!(!check("<a></a>").unwrap());
+        check("<a><B>false</B><B>true</B></a>").unwrap_err();
+        is_enabled(None, "B").unwrap_err();
     }
 }
