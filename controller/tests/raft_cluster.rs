@@ -57,7 +57,7 @@ async fn commands_at_the_limit_pass_and_larger_ones_are_rejected() {
     cluster.shutdown().await;
 }
 
-/// `make test SUITE=faults` measures how long a fail-over takes.
+/// The simulation (`tests/sim`) checks how long a fail-over takes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_resume_and_none_is_lost_after_the_leader_died() {
     let mut cluster = Cluster::start(3).await;

@@ -121,30 +121,6 @@ def test_every_node_can_be_killed_under_load(three):
         assert invoke(client, name, 1)[1] == [name, 1]
 
 
-def test_a_killed_leader_is_replaced_within_two_seconds(three):
-    client = three.client()
-    create(client, "moved", {"app.py": APP.format(tag="moved")})
-
-    def written():
-        client.tag_resource(
-            Resource="arn:aws:lambda:us-east-1:000000000000:function:moved", Tags={"t": str(time.monotonic())}
-        )
-        return True
-
-    # A busy machine may keep the others from running for as long: then another leader is killed. test_failover has the
-    # distribution.
-    took = []
-    while len(took) < 5 and not any(seconds < 2.0 for seconds in took):
-        node = until(three.leader, "a leader")
-        begin = time.monotonic()
-        three.kill(node)
-        until(written, "a write after the leader's death")
-        took.append(time.monotonic() - begin)
-        three.wait_restarted(node)
-    print(f"first writes {[round(seconds, 2) for seconds in took]} s after the leader was killed")
-    assert min(took) < 2.0, took
-
-
 def test_with_every_controller_stopped_invocations_go_on(three):
     client = three.client()
     create(client, "steady", {"app.py": APP.format(tag="steady")}, Timeout=10)

@@ -12,9 +12,19 @@ use super::hosts::ControllerHandle;
 use crate::ledger::Ledger;
 use crate::plan::{FaultKind, RunPlan};
 
+/// The longest time until a leader that is cut off has a successor, in milliseconds.
+const FAILOVER_MS: u64 = 2_000;
+
 struct Controller {
     disk: SimDisk,
     slot: ControllerHandle,
+}
+
+impl Controller {
+    fn is_leader(&self) -> bool {
+        let inside = self.slot.inside();
+        inside.controller.as_ref().is_some_and(|c| c.is_leader())
+    }
 }
 
 /// The faults of a run.
@@ -93,8 +103,27 @@ impl FaultInjector {
             if !due.is_empty() {
                 self.restore_links(sim);
             }
+            self.check_failover(ledger, now);
         }
         self.affected_workers()
+    }
+
+    /// Checks that the others elect a leader in time, if the only fault so far cuts off the leader.
+    fn check_failover(&self, ledger: &Ledger, now: u64) {
+        if let [first] = &self.plan.faults[..self.next]
+            && matches!(first.kind, FaultKind::CutLeader { one_way: false, .. })
+            && let [(end, FaultKind::Cut { from, .. })] = &self.under_way[..]
+            && now >= end - first.for_ms + FAILOVER_MS
+            && !self
+                .controllers
+                .iter()
+                .any(|(name, c)| c.is_leader() && !from.contains(name))
+        {
+            let detail = format!("{from:?} has no successor");
+            ledger
+                .seen()
+                .violate("a lost leader is replaced in time", now, &detail);
+        }
     }
 
     /// Returns the workers that the active faults may cut off from the controllers. A fault on a
@@ -118,11 +147,7 @@ impl FaultInjector {
     /// Replaces a fault that targets the leader with one that names the current leader's host. If
     /// there is no leader, the fault targets the first controller.
     fn resolve_leader(&self, kind: FaultKind) -> FaultKind {
-        let leads = |(_, controller): &(&String, &Controller)| {
-            let inside = controller.slot.inside();
-            inside.controller.as_ref().is_some_and(|c| c.is_leader())
-        };
-        let found = self.controllers.iter().find(leads);
+        let found = self.controllers.iter().find(|(_, c)| c.is_leader());
         let one = found.or_else(|| self.controllers.iter().next());
         let one = one.map_or_else(String::new, |(name, _)| name.clone());
         match kind {
