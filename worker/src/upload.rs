@@ -16,7 +16,6 @@ use hearth_logstore::{LogStore, NewEventsIter};
 use hearth_node::blocking;
 use hearth_node::clock::tick;
 use hearth_node::grpc::with_deadline;
-use hearth_node::telemetry::admit_log_line;
 use hearth_proto::internal::v1 as pb;
 use parking_lot::Mutex;
 use pb::segment_store_client::SegmentStoreClient;
@@ -281,9 +280,8 @@ impl Uploader {
                 .await
                 .map_err(std::io::Error::other)
                 .flatten()
-                && let Some(suppressed) = admit_log_line("upload cursors")
             {
-                warn!(%error, suppressed, "the upload cursors cannot be written");
+                warn!(%error, "the upload cursors cannot be written");
             }
         }
         let is_complete = !outcome.has_more && outcome.failure.is_none();

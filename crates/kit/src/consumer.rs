@@ -17,11 +17,10 @@ use hearth_core::error::Result;
 use hearth_core::events::DELIVERIES;
 use hearth_core::ids::UnixMs;
 use hearth_core::limits::MESSAGE_CHANGES_MAX;
-use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use tracing::{Level, info, warn};
+use tracing::{info, warn};
 
 use crate::Context;
 use crate::messages::{
@@ -35,8 +34,6 @@ const WAIT: Duration = Duration::from_secs(10);
 const SHORT_WAIT: Duration = Duration::from_millis(100);
 /// The backoff after a failed request to the message log.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The minimum time between two log lines about one outcome of one consumer, in milliseconds.
-const LOG_EVERY_MS: u64 = 10_000;
 /// The label of a failed request for messages.
 const LEASE_FAILED: &str = "lease_failed";
 
@@ -162,22 +159,17 @@ pub struct OutcomeLabels {
     outcome: &'static str,
 }
 
-/// The node component that counts outcomes and limits the rate of their log lines. Consumers and
-/// outcomes are named by the code, so their number is fixed.
+/// The node component that counts outcomes. Consumers and outcomes are named by the code, so their
+/// number is fixed.
 #[derive(Debug, Default)]
 pub struct ConsumerMetrics {
     counters: Family<OutcomeLabels, Counter>,
-    /// When each outcome of each consumer was last logged.
-    logged_ms: Mutex<BTreeMap<(String, &'static str), u64>>,
 }
 
 impl ConsumerMetrics {
     /// Creates the component with counters that the node has registered.
     pub fn new(counters: Family<OutcomeLabels, Counter>) -> Self {
-        let metrics = Self {
-            counters,
-            logged_ms: Mutex::default(),
-        };
+        let metrics = Self { counters };
         // One series exists from the start, so that a scrape finds the metric on an idle node.
         metrics.counter(DELIVERIES, LEASE_FAILED);
         metrics
@@ -192,20 +184,6 @@ impl ConsumerMetrics {
         let consumer = consumer.to_owned();
         let labels = OutcomeLabels { consumer, outcome };
         Counter::clone(&self.counters.get_or_create(&labels))
-    }
-
-    /// Returns the level at which an outcome is logged now, or `None` if its last line is too
-    /// recent. A failed lease is a warning only if it repeats, because every election causes one.
-    fn log_level(&self, consumer: &str, outcome: &'static str, now_ms: u64) -> Option<Level> {
-        let mut logged = self.logged_ms.lock();
-        let key = (consumer.to_owned(), outcome);
-        let since_ms = logged.get(&key).map_or(u64::MAX, |at| now_ms.abs_diff(*at));
-        if since_ms < LOG_EVERY_MS {
-            return None;
-        }
-        logged.insert(key, now_ms);
-        let is_routine = outcome == LEASE_FAILED && since_ms > 6 * LOG_EVERY_MS;
-        Some(if is_routine { Level::INFO } else { Level::WARN })
     }
 }
 
@@ -250,22 +228,19 @@ impl Reporter<'_> {
 
     fn report(&self, outcome: &'static str, reason: Option<&str>, count: u64) {
         let (consumer, receiver, platform) = (self.consumer, self.receiver, &self.cx.platform);
-        let metrics = platform.parts().get::<ConsumerMetrics>();
-        if let Some(metrics) = metrics {
+        if let Some(metrics) = platform.parts().get::<ConsumerMetrics>() {
             metrics.counter(consumer, outcome).inc_by(count);
         }
         let Some(reason) = reason else { return };
-        let level = metrics.map_or(Some(Level::WARN), |metrics| {
-            metrics.log_level(consumer, outcome, platform.unix_ms())
-        });
         let account = self.cx.account().as_str();
-        if level == Some(Level::WARN) {
+        if outcome == LEASE_FAILED {
+            // This is not a warning, because every election causes it.
+            info!(consumer, reason, "no messages could be leased");
+        } else {
             warn!(
                 consumer,
                 outcome, account, receiver, reason, "a consumer could not process a message"
             );
-        } else if level.is_some() {
-            info!(consumer, reason, "no messages could be leased");
         }
     }
 
@@ -526,21 +501,6 @@ mod tests {
             let counts = ["lease_failed", "settle_failed", "dropped"]
                 .map(|outcome| cx.part::<ConsumerMetrics>().count(KIND, outcome));
             assert_eq!(counts, expected, "call {call} fails");
-        }
-    }
-
-    #[test]
-    fn each_outcome_is_logged_at_a_limited_rate() {
-        let metrics = ConsumerMetrics::default();
-        for (outcome, now_ms, expected) in [
-            ("retry", 1, Some(Level::WARN)),
-            ("retry", LOG_EVERY_MS, None),
-            ("dropped", LOG_EVERY_MS, Some(Level::WARN)),
-            ("retry", LOG_EVERY_MS + 1, Some(Level::WARN)),
-            (LEASE_FAILED, 0, Some(Level::INFO)),
-            (LEASE_FAILED, LOG_EVERY_MS, Some(Level::WARN)),
-        ] {
-            assert_eq!(metrics.log_level("sns", outcome, now_ms), expected);
         }
     }
 }

@@ -20,7 +20,6 @@ use crate::health::{Health, HealthReport};
 use crate::metrics::{CONTENT_TYPE, Metrics};
 use crate::net::{NetListener, NetStream};
 use crate::shutdown::Shutdown;
-use crate::telemetry::admit_log_line;
 
 /// The value of the `Server` header in all responses of the admin port. A gateway that makes a web
 /// request for a tenant discards a response with this value. It cannot block the request by
@@ -78,9 +77,7 @@ impl AdminServer {
             let stream = match listener.accept().await {
                 Ok(stream) => stream,
                 Err(error) => {
-                    if let Some(suppressed) = admit_log_line("admin accept") {
-                        warn!(%error, suppressed, "a connection to the admin port could not be accepted");
-                    }
+                    warn!(%error, "a connection to the admin port could not be accepted");
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
                     continue;
                 }

@@ -22,7 +22,6 @@ use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
 use crate::own_ports::PortMarker;
-use crate::telemetry::admit_log_line;
 
 /// The port of name servers.
 pub const PORT: u16 = 53;
@@ -221,9 +220,7 @@ impl DnsServer {
                         let _ = timeout(CONNECTION_TIMEOUT, self.serve_stream(stream, resolve)).await;
                     })),
                     Err(error) => {
-                        if let Some(suppressed) = admit_log_line("DNS accept") {
-                            warn!(%error, suppressed, "a DNS connection could not be accepted");
-                        }
+                        warn!(%error, "a DNS connection could not be accepted");
                         tokio::time::sleep(ACCEPT_BACKOFF).await;
                     }
                 },

@@ -32,7 +32,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry};
 
 pub use self::context::{set_parent, traceparent};
-pub use self::limiter::admit_log_line;
+use self::limiter::RateLimited;
 use crate::config::DocumentedOptions;
 use crate::stderr::LogLineQueue;
 
@@ -294,9 +294,11 @@ where
 {
     let layer = tracing_subscriber::fmt::layer().with_writer(writer);
     if json {
-        layer.json().flatten_event(true).boxed()
+        let layer = layer.json().flatten_event(true);
+        layer.map_event_format(RateLimited::new).boxed()
     } else {
-        layer.with_ansi(std::io::stderr().is_terminal()).boxed()
+        let layer = layer.with_ansi(std::io::stderr().is_terminal());
+        layer.map_event_format(RateLimited::new).boxed()
     }
 }
 
@@ -315,6 +317,7 @@ where
         .with_target(false)
         .with_ansi(false)
         .with_writer(writer)
+        .map_event_format(RateLimited::new)
         .with_filter(alarming.expect("the filter is a valid constant"))
 }
 
@@ -386,6 +389,24 @@ mod tests {
         let line: serde_json::Value = serde_json::from_str(text.trim()).unwrap();
         assert_eq!(line["attempt"], 2);
         assert_eq!(line["message"], "event delivery failed");
+    }
+
+    #[test]
+    fn each_kind_of_line_has_its_own_rate_limit() {
+        let buffer = LogBuffer::default();
+        let writer = buffer.clone();
+        let subscriber =
+            subscriber(&with_filter("info"), true, None, move || writer.clone()).unwrap();
+        with_subscriber(subscriber, || {
+            for request_id in 0..30 {
+                let account = if request_id < 29 { "noisy" } else { "quiet" };
+                tracing::info!(account, request_id, "a request failed");
+                tracing::info!(target: "hearth::audit", "control call");
+            }
+        });
+        let counts =
+            ["noisy", "quiet", "control call"].map(|text| buffer.text().matches(text).count());
+        assert_eq!(counts, [10, 1, 30]);
     }
 
     #[test]

@@ -20,7 +20,6 @@ use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::ids::{AccountId, MonotonicMs};
 use hearth_node::NodeEnv;
 use hearth_node::grpc::ClusterChannel as Channel;
-use hearth_node::telemetry::admit_log_line;
 use hearth_proto::convert::{decode_response, encode_request};
 use hearth_proto::internal::v1 as pb;
 use pb::catalog_client::CatalogClient;
@@ -256,10 +255,7 @@ impl ControllerClient {
                         return decode_response(&response);
                     }
                     Err(error) => {
-                        if let Some(suppressed) = admit_log_line("control call") {
-                            let controller = &controller.addr;
-                            info!(%controller, %error, suppressed, "an operation is retried");
-                        }
+                        info!(controller = %controller.addr, %error, "an operation is retried");
                         self.failed(&controller);
                     }
                 }

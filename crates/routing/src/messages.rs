@@ -14,7 +14,6 @@ use hearth_kit::messages::{
     OutgoingMessage, QueueCounts, QueueLease, SendReceipt, Target,
 };
 use hearth_node::grpc::ClusterChannel as Channel;
-use hearth_node::telemetry::admit_log_line;
 use hearth_proto::internal::v1 as pb;
 use hearth_proto::status::from_status;
 use pb::message_log_client::MessageLogClient;
@@ -305,9 +304,7 @@ fn late() -> Status {
 }
 
 fn log_failure(error: &impl std::fmt::Display) {
-    if let Some(suppressed) = admit_log_line("message log") {
-        info!(%error, suppressed, "a request to the message log failed");
-    }
+    info!(%error, "a request to the message log failed");
 }
 
 /// Collects the items that a stream yields within `limit`, and returns an error only if there were

@@ -3,7 +3,6 @@
 use std::cell::Cell;
 
 use hearth_aws_protocol::FailureCause;
-use hearth_node::telemetry::admit_log_line;
 use http::{Response, StatusCode};
 use tracing::{info, warn};
 
@@ -35,9 +34,6 @@ pub(crate) fn log<B>(request: FailedRequest<'_>, response: &Response<B>) {
         service,
         operation,
     } = request;
-    let Some(suppressed) = admit_log_line((service, operation, status)) else {
-        return;
-    };
     let known = response.extensions().get::<FailureCause>();
     let is_proxied = operation == proxy::OPERATION;
     let cause = match known {
@@ -51,12 +47,12 @@ pub(crate) fn log<B>(request: FailedRequest<'_>, response: &Response<B>) {
     if is_internal {
         warn!(
             request_id,
-            service, operation, status, cause, suppressed, "a request failed"
+            service, operation, status, cause, "a request failed"
         );
     } else {
         info!(
             request_id,
-            service, operation, status, cause, suppressed, "a request failed"
+            service, operation, status, cause, "a request failed"
         );
     }
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _};
 use hearth_core::control::{ControlReply, ControlRequest};
-use hearth_node::telemetry::admit_log_line;
 use reqwest::Url;
 use tokio::time::timeout;
 use tracing::info;
@@ -92,10 +91,8 @@ pub(super) async fn resolve(names: Vec<String>) -> Vec<SocketAddr> {
             Err(elapsed) => elapsed.into(),
         };
         // An option that is not set is empty.
-        if !name.is_empty()
-            && let Some(suppressed) = admit_log_line("outbound filter")
-        {
-            info!(name, %error, suppressed, "the outbound filter cannot resolve a host name");
+        if !name.is_empty() {
+            info!(name, %error, "the outbound filter cannot resolve a host name");
         }
         Vec::new()
     });

@@ -21,7 +21,6 @@ use hearth_core::logs::GroupName;
 use hearth_core::store::DocumentType;
 use hearth_kit::{BackgroundTaskFuture, Context, Counters, NewDocument};
 use hearth_node::blocking;
-use hearth_node::telemetry::admit_log_line;
 use hearth_proto::internal::v1 as pb;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
@@ -341,9 +340,7 @@ async fn follow_worker(
     let (events, until) = match read(reader, request).await {
         Ok(read) => read,
         Err(status) => {
-            if let Some(suppressed) = admit_log_line("logs-follow") {
-                info!(%worker, %status, suppressed, "new log events cannot be read yet");
-            }
+            info!(%worker, %status, "new log events cannot be read yet");
             return nothing;
         }
     };

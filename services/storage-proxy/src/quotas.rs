@@ -7,7 +7,6 @@ use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
 use hearth_core::ids::AccountId;
-use hearth_node::telemetry::admit_log_line;
 use hearth_s3events::BucketOwner;
 use http::{HeaderValue, Method, Request};
 use http_body_util::{BodyExt as _, Limited};
@@ -74,9 +73,7 @@ pub async fn usage(app: &dyn ProxyHost) -> Option<BTreeMap<String, u64>> {
     let mut usage = match read_usage(app, service).await {
         Ok(usage) => usage,
         Err(error) => {
-            if let Some(suppressed) = admit_log_line("storage usage") {
-                info!(%error, suppressed, "the storage usage of the accounts cannot be read");
-            }
+            info!(%error, "the storage usage of the accounts cannot be read");
             return None;
         }
     };

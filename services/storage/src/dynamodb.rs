@@ -18,7 +18,6 @@ use std::path::PathBuf;
 use dynoxide::streams::{LOCAL_ACCOUNT, LOCAL_REGION};
 use dynoxide::{Database, DynoxideError};
 use hearth_node::clock::SharedClock;
-use hearth_node::telemetry::admit_log_line;
 use hearth_node::{NodeEnv, blocking};
 use http::StatusCode;
 use parking_lot::Mutex;
@@ -252,10 +251,8 @@ impl Backend for Tables {
                 rewrite_arns(&text, &self.theirs, &self.ours),
             ),
             Some(Err(error)) => {
-                if error.status_code() >= 500
-                    && let Some(suppressed) = admit_log_line(("dynamodb", operation))
-                {
-                    error!(%error, operation, suppressed, "a request to DynamoDB failed");
+                if error.status_code() >= 500 {
+                    error!(%error, operation, "a request to DynamoDB failed");
                 }
                 let (status, mut text) = error_response(&error);
                 // For a missing table, this operation returns `TableNotFoundException` instead of

@@ -14,7 +14,6 @@ use std::fmt::Display;
 use std::path::Path;
 
 use hearth_node::clock::SharedClock;
-use hearth_node::telemetry::admit_log_line;
 use hearth_node::{NodeEnv, blocking};
 use http::StatusCode;
 use parking_lot::Mutex;
@@ -417,9 +416,7 @@ impl Backend for Streams {
                 error_response(StatusCode::BAD_REQUEST, kind, &text)
             }
             Err(KinesisError::Database(error)) => {
-                if let Some(suppressed) = admit_log_line(("kinesis", operation)) {
-                    error!(error, operation, suppressed, "a request to Kinesis failed");
-                }
+                error!(error, operation, "a request to Kinesis failed");
                 Self::problem(RequestFailure::Internal, error)
             }
         }

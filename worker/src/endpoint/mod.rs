@@ -33,7 +33,6 @@ use hearth_link::idle::{self, IDLE_AFTER, IdleState};
 use hearth_node::client_tls::RelayConnector;
 use hearth_node::dns::{DnsServer, Resolution};
 use hearth_node::net::{NetStream, SharedNet};
-use hearth_node::telemetry::admit_log_line;
 use hearth_proto::internal::v1 as pb;
 use nix::sys::resource::{Resource, getrlimit};
 use relay::{RelayProgress, read_chunk};
@@ -320,9 +319,7 @@ impl Endpoint {
                         Ok(Err(error)) => error,
                         Err(elapsed) => io::Error::from(elapsed),
                     };
-                    if let Some(suppressed) = admit_log_line("relay to gateway") {
-                        info!(%address, %error, suppressed, "a function cannot reach a gateway");
-                    }
+                    info!(%address, %error, "a function cannot reach a gateway");
                 }
                 tokio::time::sleep(GATEWAY_PAUSE).await;
             }

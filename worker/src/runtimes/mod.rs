@@ -31,7 +31,6 @@ use std::{fs, io};
 
 use hearth_core::ids::MonotonicMs;
 use hearth_core::runtime::install_command;
-use hearth_node::telemetry::admit_log_line;
 pub(crate) use packs::RuntimePacks;
 use serde::{Deserialize, Serialize};
 
@@ -176,9 +175,7 @@ pub(crate) enum EntryError {
 #[must_use]
 pub fn installed(runtimes_dir: &Path) -> Vec<String> {
     let paths = install::list(runtimes_dir).unwrap_or_else(|error| {
-        if let Some(suppressed) = admit_log_line("list runtime packs") {
-            tracing::warn!(%error, suppressed, "cannot list the runtime packs");
-        }
+        tracing::warn!(%error, "cannot list the runtime packs");
         Vec::new()
     });
     paths

@@ -16,7 +16,6 @@ use hearth_core::ids::{GrantSequence, Incarnation, MonotonicMs};
 use hearth_core::permits::{Grant, RenewalReply, ShrinkRequest, ShrinkResponse};
 use hearth_node::grpc::with_deadline;
 use hearth_node::health::Health;
-use hearth_node::telemetry::admit_log_line;
 use hearth_proto::convert::required_pool;
 use hearth_proto::internal::v1 as pb;
 use pb::worker_order::Order;
@@ -153,9 +152,7 @@ pub(crate) async fn run(
 }
 
 fn log_no_session(controller: &str, cause: &impl std::fmt::Display) {
-    if let Some(suppressed) = admit_log_line("leader session") {
-        info!(controller, %cause, suppressed, "a controller did not open a session");
-    }
+    info!(controller, %cause, "a controller did not open a session");
 }
 
 struct LeaderSearch {

@@ -25,7 +25,6 @@ use super::{EndpointCa, HANDSHAKE, RELAY_MARKER};
 use crate::blocking;
 use crate::clock::SharedClock;
 use crate::net::NetStream;
-use crate::telemetry::admit_log_line;
 use crate::tls::{provider, rfc3339};
 
 /// The maximum number of cached server certificates. Clients choose the names.
@@ -153,9 +152,7 @@ impl Certificates {
         let leaf = match self.ca.sign(host, &self.key, now_ms) {
             Ok(leaf) => leaf,
             Err(error) => {
-                if let Some(suppressed) = admit_log_line("client certificate") {
-                    warn!(%error, host, suppressed, "cannot issue a certificate for a host name");
-                }
+                warn!(%error, host, "cannot issue a certificate for a host name");
                 return None;
             }
         };

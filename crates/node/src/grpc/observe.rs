@@ -70,28 +70,11 @@ fn log_failure(method: &str, status: &Status, span: &Span) {
     if !is_internal && !matches!(code, Code::Unavailable | Code::DeadlineExceeded) {
         return;
     }
-    let Some(suppressed) = telemetry::admit_log_line((method, code as i32)) else {
-        return;
-    };
     let traceparent = telemetry::traceparent(span);
     let traceparent = traceparent.as_deref();
     if is_internal {
-        warn!(
-            method,
-            ?code,
-            cause,
-            traceparent,
-            suppressed,
-            "a call failed"
-        );
+        warn!(method, ?code, cause, traceparent, "a call failed");
     } else {
-        info!(
-            method,
-            ?code,
-            cause,
-            traceparent,
-            suppressed,
-            "a call failed"
-        );
+        info!(method, ?code, cause, traceparent, "a call failed");
     }
 }

@@ -59,7 +59,6 @@ pub use verify::{Trust, Verifier};
 use crate::clock::SharedClock;
 use crate::metrics::Metrics;
 use crate::net::SharedNet;
-use crate::telemetry::admit_log_line;
 
 /// The reason why a node cannot speak TLS.
 #[derive(Debug, thiserror::Error)]
@@ -269,10 +268,8 @@ impl TlsInner {
             return;
         };
         let report = |error: &dyn std::fmt::Display| {
-            if let Some(suppressed) = admit_log_line("revoked names") {
-                let file = path.display();
-                warn!(%file, %error, suppressed, "cannot read the list of revoked certificates");
-            }
+            let file = path.display();
+            warn!(%file, %error, "cannot read the list of revoked certificates");
         };
         let text = match std::fs::read_to_string(&path) {
             Ok(text) => text,

@@ -14,7 +14,6 @@ use hearth_core::staleness::ControllerFailover;
 use hearth_core::store::{ChangedDocument, DocumentType as _};
 use hearth_kit::{Mirror, Update};
 use hearth_node::health::Health;
-use hearth_node::telemetry::admit_log_line;
 use hearth_proto::convert::decode_function;
 use hearth_proto::internal::v1 as pb;
 use tokio_util::sync::CancellationToken;
@@ -115,9 +114,7 @@ pub(crate) async fn run(watching: CatalogWatcher, token: CancellationToken) {
                 is_known = true;
             }
             Err(status) => {
-                if let Some(suppressed) = admit_log_line("catalog watch") {
-                    info!(%status, suppressed, "the catalog stream cannot be opened");
-                }
+                info!(%status, "the catalog stream cannot be opened");
                 backoff = BACKOFF.after(backoff);
             }
         }

@@ -10,7 +10,6 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use hearth_core::ids::{MonotonicMs, NodeId, PoolKey, VersionKey};
 use hearth_node::clock::SharedClock;
-use hearth_node::telemetry::admit_log_line;
 use hearth_proto::internal::v1 as pb;
 use parking_lot::Mutex;
 use pb::need_capacity_reply::Outcome as Said;
@@ -192,9 +191,7 @@ impl CapacityClient {
             match controllers.need_capacity(request).await {
                 Ok(reply) => outcome(reply),
                 Err(status) => {
-                    if let Some(suppressed) = admit_log_line("capacity request") {
-                        info!(%status, suppressed, "a request for capacity failed");
-                    }
+                    info!(%status, "a request for capacity failed");
                     CapacityOutcome::Unreachable
                 }
             }

@@ -13,7 +13,6 @@ use hearth_core::ids::{Incarnation, MonotonicMs, PoolKey, VersionKey};
 use hearth_core::worker_health::{HeartbeatInterval, ResponseStats};
 use hearth_link::{IncomingFrames, SILENCE_MAX, Transport};
 use hearth_node::shutdown::Shutdown;
-use hearth_node::telemetry::admit_log_line;
 use hearth_proto::convert::required_version;
 use hearth_proto::internal::v1 as pb;
 use pb::gateway_frame::Frame;
@@ -46,10 +45,8 @@ pub(super) async fn run(invoker: Arc<Invoker>, worker: Arc<Worker>, token: Cance
         tokio::select! {
             () = token.cancelled() => break,
             end = exchange(&invoker, &worker, &mut known) => {
-                if let Err(error) = end
-                    && let Some(suppressed) = admit_log_line(("worker stream", worker.id.0))
-                {
-                    info!(worker = %worker.id, addr = worker.addr, %error, suppressed, "the stream to a worker failed");
+                if let Err(error) = end {
+                    info!(worker = %worker.id, addr = worker.addr, %error, "the stream to a worker failed");
                 }
             }
         }
@@ -244,9 +241,7 @@ pub(super) fn on_load(
 }
 
 fn log_invalid_version(worker: &Worker, error: &impl std::fmt::Display) {
-    if let Some(suppressed) = admit_log_line("invalid version") {
-        warn!(worker = %worker.id, %error, suppressed, "a worker reported an invalid version");
-    }
+    warn!(worker = %worker.id, %error, "a worker reported an invalid version");
 }
 
 fn on_start_rejected(

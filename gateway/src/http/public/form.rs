@@ -353,9 +353,8 @@ impl Upload<'_> {
             .as_ref()
             .is_ok_and(|response| response.status().is_success())
             && let Err(error) = self.forward(Method::DELETE, &query, Bytes::new()).await
-            && let Some(suppressed) = hearth_node::telemetry::admit_log_line("form upload")
         {
-            tracing::warn!(%error, suppressed, "the parts of a failed form upload remain");
+            tracing::warn!(%error, "the parts of a failed form upload remain");
         }
         result
     }

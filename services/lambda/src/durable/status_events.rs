@@ -22,15 +22,8 @@ pub(super) async fn send_status(cx: &Context, head: &ExecutionRecord) {
         ..BusEvent::default()
     };
     let service = cx.as_service_principal("lambda.amazonaws.com", &arn);
-    if let Err(error) = service.put_event(event).await
-        && let Some(suppressed) = hearth_node::telemetry::admit_log_line("durable status")
-    {
-        tracing::warn!(
-            ?error,
-            arn,
-            suppressed,
-            "an execution's status event was not sent"
-        );
+    if let Err(error) = service.put_event(event).await {
+        tracing::warn!(?error, arn, "an execution's status event was not sent");
     }
 }
 

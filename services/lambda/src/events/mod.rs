@@ -319,12 +319,10 @@ impl EventRunner {
     }
 }
 
-/// Logs the cause of a failure that is retried, at a limited rate. It is not a warning, because
-/// every election causes some.
+/// Logs the cause of a failure that is retried. It is not a warning, because every election causes
+/// some.
 pub(crate) fn log_retry(what: &'static str, cause: &impl std::fmt::Display) {
-    if let Some(suppressed) = hearth_node::telemetry::admit_log_line(what) {
-        tracing::info!(%cause, suppressed, "{what}");
-    }
+    tracing::info!(%cause, "{what}");
 }
 
 /// Returns the function of an event, with the qualifier that the event was sent to.

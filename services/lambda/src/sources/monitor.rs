@@ -1,9 +1,8 @@
 //! The log lines and metrics of one mapping's or pipe's reader.
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use hearth_core::ids::{AccountId, MonotonicMs};
+use hearth_core::ids::AccountId;
 use hearth_kit::MetricScope;
 use parking_lot::Mutex;
 use tracing::warn;
@@ -12,9 +11,6 @@ use super::EventSource;
 use crate::events::EventRunner;
 use crate::mapping::metrics::{Activity, MappingMetrics};
 use crate::mapping::stream::{Batch, DiscardReason};
-
-/// The minimum interval between two log lines of a reader with the same message.
-const LOG_EVERY_MS: u64 = 10_000;
 
 /// Reports what happens to the records of one source.
 #[derive(Debug)]
@@ -28,8 +24,6 @@ pub(super) struct SourceMonitor {
     id: String,
     /// `None` for a pipe, which has no metrics in Lambda's namespace.
     metrics: Option<Mutex<MappingMetrics>>,
-    /// The time at which each message was last logged.
-    logged: Mutex<BTreeMap<&'static str, MonotonicMs>>,
 }
 
 impl SourceMonitor {
@@ -43,7 +37,6 @@ impl SourceMonitor {
             metrics: pipe
                 .is_none()
                 .then(|| Mutex::new(MappingMetrics::new(mapping))),
-            logged: Mutex::default(),
         }
     }
 
@@ -77,24 +70,16 @@ impl SourceMonitor {
         }
     }
 
-    /// Logs a problem with its cause, at a limited rate.
-    pub(super) fn warn(&self, events: &EventRunner, what: &'static str, cause: &dyn Display) {
-        let now = events.functions.now();
-        let mut logged = self.logged.lock();
-        if logged
-            .get(what)
-            .is_none_or(|at| now.since(*at) >= LOG_EVERY_MS)
-        {
-            logged.insert(what, now);
-            warn!(account = %self.account, receiver = self.receiver, source = self.source, error = %cause, "{what}");
-        }
+    /// Logs a problem with its cause.
+    pub(super) fn warn(&self, what: &'static str, cause: &dyn Display) {
+        warn!(account = %self.account, receiver = self.receiver, source = self.source, error = %cause, "{what}");
     }
 
     /// Counts and logs a failed request to the source.
     pub(super) fn failure(&self, events: &EventRunner, what: &'static str, cause: &dyn Display) {
         events.metrics.source_failures.inc();
         self.count(events, Activity::PollFailed);
-        self.warn(events, what, cause);
+        self.warn(what, cause);
     }
 
     /// Counts and logs records that are lost. Each batch has a line, which is its only trace.
@@ -114,6 +99,7 @@ impl SourceMonitor {
         let first = batch.records().next().map(|one| one.sequence.as_str());
         let last = batch.records().last().map(|one| one.sequence.as_str());
         warn!(
+            target: "hearth::dropped",
             account = %self.account, receiver = self.receiver, source = self.source,
             shard, first, last, records, ?reason, "records of a stream are dropped"
         );

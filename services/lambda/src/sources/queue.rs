@@ -367,7 +367,7 @@ impl Reader {
             let what = "messages would continue a recursive loop, and stay in the queue";
             self.receiver
                 .monitor
-                .warn(&self.events, what, &format!("{stopped} messages"));
+                .warn(what, &format!("{stopped} messages"));
             if let ResolvedReceiver::Function(found) = found {
                 let (functions, version) = (&self.events.functions, &found.version);
                 functions.metrics.count_invocations(
@@ -460,7 +460,7 @@ impl Reader {
         let timeout = self.events.services.queue_visibility(&request, &self.arn);
         timeout.await.unwrap_or_else(|error| {
             let what = "the visibility timeout of a queue cannot be read";
-            self.receiver.monitor.warn(&self.events, what, &error);
+            self.receiver.monitor.warn(what, &error);
             VISIBILITY_DEFAULT
         })
     }

@@ -118,7 +118,7 @@ impl EventReceiver {
                 .map(ResolvedReceiver::Function)
                 .inspect_err(|end| {
                     let what = "the function cannot be found";
-                    self.monitor.warn(events, what, &format!("{end:?}"));
+                    self.monitor.warn(what, &format!("{end:?}"));
                 }),
         }
     }
@@ -173,7 +173,7 @@ impl EventReceiver {
                 let (end, outcome) = run::run(events, run, found).await;
                 if outcome.is_none() && end != AttemptOutcome::Throttled {
                     let what = "the function cannot be invoked";
-                    self.monitor.warn(events, what, &format!("{end:?}"));
+                    self.monitor.warn(what, &format!("{end:?}"));
                 }
                 return (end, outcome.map(ReceiverResponse::Function));
             }
@@ -194,7 +194,7 @@ impl EventReceiver {
                 let count = outcomes.retried(sent.batch.records.len()).count();
                 if count > 0 {
                     let cause = format!("the target did not accept {count} events");
-                    self.monitor.warn(events, what, &cause);
+                    self.monitor.warn(what, &cause);
                 }
                 (
                     AttemptOutcome::Succeeded,
@@ -202,12 +202,12 @@ impl EventReceiver {
                 )
             }
             PipeBatchOutcome::Failed(cause) => {
-                self.monitor.warn(events, what, &cause);
+                self.monitor.warn(what, &cause);
                 let none = ReceiverResponse::Pipe(RecordOutcomes::default());
                 (AttemptOutcome::FunctionError, Some(none))
             }
             PipeBatchOutcome::Rejected(cause) => {
-                self.monitor.warn(events, what, &cause);
+                self.monitor.warn(what, &cause);
                 (AttemptOutcome::SystemError, None)
             }
         }

@@ -4,7 +4,6 @@
 use bytes::Bytes;
 use hearth_aws_protocol::cbor;
 use hearth_node::blocking;
-use hearth_node::telemetry::admit_log_line;
 use http::HeaderMap;
 use serde_json::Value;
 use tracing::error;
@@ -50,9 +49,7 @@ impl WireFormat {
             Ok(Err(error)) => error.to_string(),
             Err(error) => error.to_string(),
         };
-        if let Some(suppressed) = admit_log_line("cbor") {
-            error!(error, suppressed, "a response cannot be converted to CBOR");
-        }
+        error!(error, "a response cannot be converted to CBOR");
         None
     }
 }

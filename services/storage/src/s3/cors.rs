@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use hearth_aws_protocol::cors::{CorsRequest, CorsRule};
-use hearth_node::telemetry::admit_log_line;
 use http::{HeaderMap, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::service::Service;
@@ -38,9 +37,7 @@ impl S3Frontend {
         let rules = match CORSConfiguration::deserialize(&mut Deserializer::new(&document)) {
             Ok(rules) => rules,
             Err(error) => {
-                if let Some(suppressed) = admit_log_line("s3 cors") {
-                    warn!(%error, suppressed, "the stored CORS rules of a bucket are damaged");
-                }
+                warn!(%error, "the stored CORS rules of a bucket are damaged");
                 return None;
             }
         };

@@ -3,7 +3,6 @@
 
 use std::io;
 
-use hearth_node::telemetry::admit_log_line;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -102,9 +101,7 @@ impl From<StoreError> for S3Error {
                 no_space(&SpaceError::Disk(text.to_owned()))
             }
             other => {
-                if let Some(suppressed) = admit_log_line("s3") {
-                    error!(error = ?other, suppressed, "a request to S3 failed");
-                }
+                error!(error = ?other, "a request to S3 failed");
                 Self::with_message(S3ErrorCode::InternalError, other.to_string())
             }
         }

@@ -6,7 +6,6 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use hearth_node::telemetry::admit_log_line;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::sys::stat::{FileStat, fstat};
@@ -35,8 +34,8 @@ fn log_failure(error: &io::Error) {
         error.raw_os_error(),
         Some(libc::ENOENT | libc::ENOTDIR | libc::ELOOP | libc::ENAMETOOLONG | libc::EINVAL)
     );
-    if !is_absent && let Some(suppressed) = admit_log_line("image lookup") {
-        tracing::warn!(%error, suppressed, "cannot look up a file in a sandbox's root");
+    if !is_absent {
+        tracing::warn!(%error, "cannot look up a file in a sandbox's root");
     }
 }
 

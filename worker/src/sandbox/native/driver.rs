@@ -504,10 +504,7 @@ impl PrivateNetworks for NativeDriver {
         let devices = match nix::net::if_::if_nameindex() {
             Ok(devices) => devices,
             Err(error) => {
-                if let Some(suppressed) = hearth_node::telemetry::admit_log_line("network devices")
-                {
-                    tracing::warn!(%error, suppressed, "cannot list the host's network devices");
-                }
+                tracing::warn!(%error, "cannot list the host's network devices");
                 return Vec::new();
             }
         };

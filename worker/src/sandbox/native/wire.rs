@@ -7,7 +7,6 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use hearth_node::telemetry::admit_log_line;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::Interest;
@@ -208,7 +207,5 @@ pub(in crate::sandbox) async fn receive<T: DeserializeOwned>(
 
 /// Logs an error of [`receive`] for a caller that then treats the sandbox as exited.
 pub(in crate::sandbox) fn log_lost_report(error: &io::Error) {
-    if let Some(suppressed) = admit_log_line("sandbox report") {
-        tracing::warn!(%error, suppressed, "cannot read a report from a sandbox");
-    }
+    tracing::warn!(%error, "cannot read a report from a sandbox");
 }

@@ -221,10 +221,7 @@ impl ShardReader {
             Err(error) => {
                 self.stream.count(Activity::CommitFailed);
                 let what = "the position in a shard cannot be stored";
-                self.stream
-                    .receiver
-                    .monitor
-                    .warn(&self.stream.events, what, &error);
+                self.stream.receiver.monitor.warn(what, &error);
             }
         }
     }

@@ -62,7 +62,7 @@ impl Stream {
         if batch.event.len() > SYNC_REQUEST_MAX_BYTES {
             if self.topic.is_none() {
                 let what = "a record is too large for the event of a function";
-                self.receiver.monitor.warn(&self.events, what, &shard);
+                self.receiver.monitor.warn(what, &shard);
                 return BatchOutcome::FAILED;
             }
             let condition = DiscardReason::MaximumPayloadSizeExceeded;
@@ -153,7 +153,7 @@ impl Stream {
                     events.metrics.destination_failures.inc();
                     self.count(Activity::DestinationFailed);
                     let what = "the destination of a stream's failures could not be notified";
-                    monitor.warn(events, what, &error);
+                    monitor.warn(what, &error);
                 }
             }
         }
