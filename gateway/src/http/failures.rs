@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use hearth_aws_protocol::FailureCause;
+use hearth_aws_protocol::proxy::reply::ApplicationFailure;
 use http::{Response, StatusCode};
 use tracing::{info, warn};
 
@@ -36,10 +37,14 @@ pub(crate) fn log<B>(request: FailedRequest<'_>, response: &Response<B>) {
     } = request;
     let known = response.extensions().get::<FailureCause>();
     let is_proxied = operation == proxy::OPERATION;
-    let cause = match known {
-        Some(FailureCause(cause)) => cause.as_str(),
-        None if is_proxied => "the storage server returned this status; its log has the cause",
-        None => "a function, an integration or the API's configuration caused this status",
+    let cause = match (response.extensions().get::<ApplicationFailure>(), known) {
+        (Some(step), Some(error)) => format!("{}: {}", step.0, error.0),
+        (Some(step), None) => step.0.to_owned(),
+        (None, Some(error)) => error.0.clone(),
+        _ if is_proxied => {
+            "the storage server returned this status; its log has the cause".to_owned()
+        }
+        _ => "a function, an integration or the API's configuration chose this status".to_owned(),
     };
     let is_internal =
         status == StatusCode::INTERNAL_SERVER_ERROR && (known.is_some() || is_proxied);

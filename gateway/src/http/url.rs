@@ -300,8 +300,8 @@ async fn buffered(app: &App, ready: InvokeCall) -> Result<Response<ResponseBody>
     }
     Ok(match ProxyResponse::from_payload(outcome.payload) {
         Ok(ProxyResponse { head, body }) => respond(head, full(body)),
-        Err(MalformedResponse) => {
-            failures::note(|| "the function's response is malformed".to_owned());
+        Err(MalformedResponse(cause)) => {
+            failures::note(|| cause.to_owned());
             failure_response()
         }
     })
@@ -325,7 +325,10 @@ pub(super) async fn streamed(
                 let ProxyResponse { head, body } = ProxyResponse::plain(outcome.payload);
                 Some(respond(head, full(body)))
             }
-            Some(_) | None => None,
+            Some(_) | None => {
+                failures::note(|| "the invocation failed before its response started".to_owned());
+                None
+            }
         });
     }
     let content_type = running.content_type();
@@ -354,9 +357,13 @@ async fn read_head(running: &mut RunningInvocation) -> Option<(ResponseHead, Byt
         match prelude.push(&part) {
             Ok(None) => {}
             Ok(Some(started)) => return Some(started),
-            Err(MalformedResponse) => return None,
+            Err(MalformedResponse(cause)) => {
+                failures::note(|| cause.to_owned());
+                return None;
+            }
         }
     }
+    failures::note(|| "the response stream stopped before its prelude was complete".to_owned());
     None
 }
 

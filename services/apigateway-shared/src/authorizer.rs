@@ -35,8 +35,8 @@ pub enum ResponseFormat {
 pub enum AuthorizerError {
     /// An identity source is empty, or the function reports `Unauthorized`. The status is 401.
     Unauthorized,
-    /// The function failed, or its response is malformed. The status is 500.
-    Failed,
+    /// The function failed, or its response is malformed, as the text says. The status is 500.
+    Failed(&'static str),
 }
 
 #[derive(Debug)]
@@ -60,42 +60,52 @@ pub struct AuthorizerResult {
 
 impl AuthorizerResult {
     fn parse(output: &InvocationOutput, format: ResponseFormat) -> Result<Self, AuthorizerError> {
-        let response: Value =
-            hearth_core::json::from_slice(&output.payload).map_err(|_| AuthorizerError::Failed)?;
+        let response: Value = hearth_core::json::from_slice(&output.payload)
+            .map_err(|_| AuthorizerError::Failed("the authorizer's response is not JSON"))?;
         // This message is part of AWS's contract with authorizers.
         if response["errorMessage"] == "Unauthorized" {
             return Err(AuthorizerError::Unauthorized);
         }
-        let result = Self::from_response(&response, format).filter(|_| !output.is_error);
-        result.ok_or(AuthorizerError::Failed)
+        if output.is_error {
+            return Err(AuthorizerError::Failed("the authorizer returned an error"));
+        }
+        Self::from_response(&response, format).map_err(AuthorizerError::Failed)
     }
 
-    /// Returns `None` if the response is malformed.
-    fn from_response(response: &Value, format: ResponseFormat) -> Option<Self> {
+    /// The error says what is wrong with the response.
+    fn from_response(response: &Value, format: ResponseFormat) -> Result<Self, &'static str> {
         let decision = match format {
-            ResponseFormat::Simple if response["isAuthorized"].as_bool()? => {
-                Decision::Fixed(PolicyResult::Allow)
-            }
-            ResponseFormat::Simple => Decision::Fixed(PolicyResult::Deny),
+            ResponseFormat::Simple => match response["isAuthorized"] {
+                Value::Bool(true) => Decision::Fixed(PolicyResult::Allow),
+                Value::Bool(false) => Decision::Fixed(PolicyResult::Deny),
+                _ => return Err("the authorizer's response has no boolean isAuthorized"),
+            },
             ResponseFormat::Rest | ResponseFormat::Policy => {
-                parse_policy(&response["policyDocument"])?
+                parse_policy(&response["policyDocument"])
+                    .ok_or("the authorizer's response has no valid policyDocument")?
             }
         };
         let principal = scalar(&response["principalId"]);
         let mut context = match &response["context"] {
             Value::Null => Map::new(),
-            other => other.as_object()?.clone(),
+            Value::Object(context) => context.clone(),
+            _ => return Err("the authorizer's context is not an object"),
         };
         if format == ResponseFormat::Rest {
             // "You cannot set a JSON object or array as a valid value of any key in the context map."
             context.retain(|_, value| !value.is_null());
             for value in context.values_mut() {
-                *value = scalar(value)?.into();
+                *value = scalar(value)
+                    .ok_or("the authorizer's context has an object or an array")?
+                    .into();
             }
-            context.insert("principalId".to_owned(), principal.clone()?.into());
+            let id = principal
+                .as_deref()
+                .ok_or("the authorizer's response has no principalId")?;
+            context.insert("principalId".to_owned(), id.into());
         }
         let usage_identifier_key = scalar(&response["usageIdentifierKey"]);
-        Some(Self {
+        Ok(Self {
             decision,
             principal,
             context,
@@ -200,7 +210,7 @@ impl AuthorizerCache {
         }
         let output = invocation.await.map_err(|error| {
             tracing::debug!(code = %error.code, "an authorizer cannot be invoked");
-            AuthorizerError::Failed
+            AuthorizerError::Failed("the authorizer cannot be invoked")
         })?;
         let result = Arc::new(AuthorizerResult::parse(&output, query.format)?);
         if is_cacheable {
@@ -246,6 +256,8 @@ mod tests {
         };
         let no_resource = json!({"Effect": "Allow", "Action": "execute-api:Invoke"});
         let no_route = json!({"Effect": "Deny", "Action": "execute-api:Invoke", "Resource": []});
+        let invalid =
+            AuthorizerError::Failed("the authorizer's response has no valid policyDocument");
         let mut for_all = one("Allow", "GET");
         for_all["Principal"] = "*".into();
         for (statements, expected) in [
@@ -258,7 +270,7 @@ mod tests {
                 Ok(PolicyResult::Deny),
             ),
             (vec![], Ok(PolicyResult::Nothing)),
-            (vec![no_resource], Err(AuthorizerError::Failed)),
+            (vec![no_resource], Err(invalid)),
         ] {
             for format in [ResponseFormat::Rest, ResponseFormat::Policy] {
                 let result =
@@ -280,19 +292,24 @@ mod tests {
                 json!({"n": 1, "b": true, "none": null}),
                 ResponseFormat::Rest
             ),
-            Some(json!({"n": "1", "b": "true", "principalId": "7"}))
+            Ok(json!({"n": "1", "b": "true", "principalId": "7"}))
         );
-        assert_eq!(context(json!({"a": [1]}), ResponseFormat::Rest), None);
-        assert!(context(json!({"a": [1]}), ResponseFormat::Policy).is_some());
+        assert_eq!(
+            context(json!({"a": [1]}), ResponseFormat::Rest),
+            Err("the authorizer's context has an object or an array")
+        );
+        assert!(context(json!({"a": [1]}), ResponseFormat::Policy).is_ok());
     }
 
     #[test]
     fn results_are_cached_until_they_expire_and_errors_never() {
         let (cache, identity) = (AuthorizerCache::default(), ["token".to_owned()]);
+        let malformed =
+            AuthorizerError::Failed("the authorizer's response has no boolean isAuthorized");
         let allowed = json!({"isAuthorized": true});
         let unknown = json!({"errorMessage": "Unauthorized"});
         for (now_ms, response, expected) in [
-            (0, &Value::Null, Some(AuthorizerError::Failed)),
+            (0, &Value::Null, Some(malformed)),
             (0, &unknown, Some(AuthorizerError::Unauthorized)),
             (0, &allowed, None),
             (999, &unknown, None),

@@ -22,6 +22,11 @@ pub fn function_arn_from_uri(uri: &str) -> Option<&str> {
 /// The integration request header that carries the function's tenant ID.
 pub const TENANT_HEADER: &str = "x-amz-tenant-id";
 
+/// The logged cause of a server error if [`FunctionTarget::invoke`] fails.
+pub const NOT_INVOKED: &str = "the function cannot be invoked";
+/// The logged cause of a server error if the function fails.
+pub const FUNCTION_ERROR: &str = "the function returned an error";
+
 /// The function behind an integration or an authorizer.
 #[derive(Clone, Copy, Debug)]
 pub struct FunctionTarget<'a> {

@@ -4,7 +4,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::reply::{MalformedResponse, RawFunctionResponse, ResponseHead};
+use super::reply::{BAD_MEMBERS, MalformedResponse, RawFunctionResponse, ResponseHead};
 
 /// The content type of responses that start with a prelude.
 const CONTENT_TYPE: &str = "application/vnd.awslambda.http-integration-response";
@@ -51,12 +51,12 @@ impl Prelude {
             return if rest.is_empty() {
                 Ok(None)
             } else {
-                Err(MalformedResponse)
+                Err(MalformedResponse("the prelude of the response is too long"))
             };
         };
         let mut body = self.read.split_off(at + END.len());
         let fields: RawFunctionResponse<'_> =
-            hearth_bounded::json::from_slice(&self.read[..at]).map_err(|_| MalformedResponse)?;
+            hearth_bounded::json::from_slice(&self.read[..at]).map_err(|_| BAD_MEMBERS)?;
         // Allow lists as header values, because AWS's Rust runtime client, which its web adapter
         // uses, writes a repeated header that way.
         let head = ResponseHead::from_function_response(fields, UNNAMED, true)?;
@@ -117,7 +117,7 @@ mod tests {
         assert_eq!(headers["content-type"], "text/html");
         let many = format!(r#"{{"headers":{{"vary":[{}]}}}}"#, ["1"; 1_001].join(","));
         let pushed = Prelude::default().push(&whole(&many, b""));
-        assert_eq!(pushed, Err(MalformedResponse));
+        assert!(pushed.is_err());
     }
 
     #[test]
@@ -131,19 +131,16 @@ mod tests {
             "\u{fffd}",
         ] {
             let pushed = Prelude::default().push(&whole(document, b"body"));
-            assert_eq!(pushed, Err(MalformedResponse), "{document}");
+            assert!(pushed.is_err(), "{document}");
         }
-        assert_eq!(
-            Prelude::default().push(&whole("\u{0}", b"")),
-            Err(MalformedResponse)
-        );
+        assert!(Prelude::default().push(&whole("\u{0}", b"")).is_err());
     }
 
     #[test]
     fn a_giant_prelude_is_not_kept() {
         let mut prelude = Prelude::default();
         let part = vec![b' '; 1 << 20];
-        assert_eq!(prelude.push(&part), Err(MalformedResponse));
+        assert!(prelude.push(&part).is_err());
         assert!(prelude.read.len() <= PRELUDE_MAX_BYTES + END.len());
         let mut prelude = Prelude::default();
         let mut pushed = Ok(None);
@@ -153,7 +150,7 @@ mod tests {
                 break;
             }
         }
-        assert_eq!(pushed, Err(MalformedResponse));
+        assert!(pushed.is_err());
     }
 
     #[test]

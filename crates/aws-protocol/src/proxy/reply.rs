@@ -54,9 +54,25 @@ pub struct ResponseHead {
     pub headers: HeaderMap,
 }
 
-/// The error for a function result that looks like an HTTP response but is invalid.
+/// The error for a function result that looks like an HTTP response but is invalid. The text says
+/// what is wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MalformedResponse;
+pub struct MalformedResponse(pub &'static str);
+
+/// The response extension that tells the log why an API responded with a server error. The text is
+/// static, so it cannot contain a payload or a secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ApplicationFailure(pub &'static str);
+
+pub(super) const BAD_MEMBERS: MalformedResponse =
+    MalformedResponse("the response is not a JSON object with members of the right types");
+const BAD_HEADER: MalformedResponse =
+    MalformedResponse("the response has an invalid header or cookie");
+const BAD_HEADERS: MalformedResponse =
+    MalformedResponse("the response's headers are too many, or not an object");
+const BAD_STATUS: MalformedResponse =
+    MalformedResponse("the response has no statusCode from 200 to 599");
+const BAD_BASE64: MalformedResponse = MalformedResponse("the response's body is not valid base64");
 
 /// The fields of the HTTP response object that a function returns. `body` is left unparsed until
 /// the other fields have been read.
@@ -127,9 +143,9 @@ impl ProxyResponse {
         unnamed: &'static str,
     ) -> Result<Self, MalformedResponse> {
         let members: Map<String, Value> =
-            hearth_bounded::json::from_slice(payload).map_err(|_| MalformedResponse)?;
+            hearth_bounded::json::from_slice(payload).map_err(|_| BAD_MEMBERS)?;
         if members.get("statusCode").is_none_or(Value::is_null) {
-            return Err(MalformedResponse);
+            return Err(BAD_STATUS);
         }
         Self::from_v1_members(members, unnamed)
     }
@@ -149,7 +165,7 @@ impl ProxyResponse {
         for (member, may_repeat) in [("multiValueHeaders", true), ("headers", false)] {
             let named = match take(member) {
                 Some(Value::Object(named)) if named.len() <= HEADERS_MAX => named,
-                Some(_) => return Err(MalformedResponse),
+                Some(_) => return Err(BAD_HEADERS),
                 None => continue,
             };
             for (name, value) in named {
@@ -181,14 +197,14 @@ impl ProxyResponse {
         };
         match take("isBase64Encoded") {
             Some(Value::Bool(is_base64)) => Self::decoded(head, body, is_base64),
-            Some(_) => Err(MalformedResponse),
+            Some(_) => Err(BAD_MEMBERS),
             None => Self::decoded(head, body, false),
         }
     }
 
     fn from_fields(text: &str, unnamed: &'static str) -> Result<Self, MalformedResponse> {
         let fields: RawFunctionResponse<'_> =
-            hearth_bounded::json::from_str(text).map_err(|_| MalformedResponse)?;
+            hearth_bounded::json::from_str(text).map_err(|_| BAD_MEMBERS)?;
         let body = fields.body.map_or("null", RawValue::get);
         let is_base64 = fields.is_base64.unwrap_or_default();
         let head = ResponseHead::from_function_response(fields, unnamed, false)?;
@@ -206,7 +222,7 @@ impl ProxyResponse {
         is_base64: bool,
     ) -> Result<Self, MalformedResponse> {
         let body = if is_base64 {
-            STANDARD.decode(body).map_err(|_| MalformedResponse)?.into()
+            STANDARD.decode(body).map_err(|_| BAD_BASE64)?.into()
         } else {
             body.into()
         };
@@ -218,7 +234,7 @@ impl ProxyResponse {
     fn streamed(payload: Bytes) -> Result<Self, MalformedResponse> {
         match Prelude::default().push(&payload) {
             Ok(Some((head, body))) => Ok(Self { head, body }),
-            Ok(None) | Err(MalformedResponse) => Ok(Self::plain(payload)),
+            Ok(None) | Err(MalformedResponse(_)) => Ok(Self::plain(payload)),
         }
     }
 }
@@ -269,7 +285,7 @@ impl ResponseHead {
         );
         let lines = |value: &Value| value.as_array().map_or(1, Vec::len);
         if said_headers.values().map(lines).sum::<usize>() + cookies.len() > HEADERS_MAX {
-            return Err(MalformedResponse);
+            return Err(BAD_HEADERS);
         }
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
@@ -289,7 +305,7 @@ impl ResponseHead {
             }
         }
         for cookie in cookies {
-            let cookie = HeaderValue::try_from(cookie).map_err(|_| MalformedResponse)?;
+            let cookie = HeaderValue::try_from(cookie).map_err(|_| BAD_HEADER)?;
             headers.append(SET_COOKIE, cookie);
         }
         Ok(Self { status, headers })
@@ -297,7 +313,7 @@ impl ResponseHead {
 }
 
 fn is_meant(text: &str) -> Result<bool, MalformedResponse> {
-    let meant: StatusCodeProbe = serde_json::from_str(text).map_err(|_| MalformedResponse)?;
+    let meant: StatusCodeProbe = serde_json::from_str(text).map_err(|_| BAD_MEMBERS)?;
     Ok(meant.status.is_some())
 }
 
@@ -313,7 +329,7 @@ fn parse_status(fields: &Value) -> Result<StatusCode, MalformedResponse> {
     let status = number.filter(|number| (200..600).contains(number));
     // Harmless: the next line returns the error.
     let status = status.and_then(|number| StatusCode::from_u16(number).ok());
-    status.ok_or(MalformedResponse)
+    status.ok_or(BAD_STATUS)
 }
 
 /// Converts a header value that a function returned from JSON to an HTTP header value.
@@ -322,9 +338,9 @@ fn header_value(fields: Value) -> Result<HeaderValue, MalformedResponse> {
         Value::String(text) => text,
         Value::Bool(is) => is.to_string(),
         Value::Number(number) => number.to_string(),
-        Value::Null | Value::Array(_) | Value::Object(_) => return Err(MalformedResponse),
+        Value::Null | Value::Array(_) | Value::Object(_) => return Err(BAD_HEADER),
     };
-    HeaderValue::try_from(text).map_err(|_| MalformedResponse)
+    HeaderValue::try_from(text).map_err(|_| BAD_HEADER)
 }
 
 /// Returns the name under which a header of a function or an integration is sent.
@@ -338,11 +354,11 @@ pub fn remapped_header_name(name: &str) -> Result<HeaderName, MalformedResponse>
     } else {
         lower
     };
-    HeaderName::try_from(name).map_err(|_| MalformedResponse)
+    HeaderName::try_from(name).map_err(|_| BAD_HEADER)
 }
 
 fn string(json: &str) -> Result<String, MalformedResponse> {
-    serde_json::from_str(json).map_err(|_| MalformedResponse)
+    serde_json::from_str(json).map_err(|_| BAD_MEMBERS)
 }
 
 /// Removes whitespace between the tokens of valid JSON. Everything else is preserved, including
@@ -487,9 +503,8 @@ mod tests {
             r#"{"statusCode": 200, "body": "%", "isBase64Encoded": true}"#,
         ] {
             let payload = Bytes::from_static(payload.as_bytes());
-            assert_eq!(
-                ProxyResponse::from_payload(payload.clone()),
-                Err(MalformedResponse),
+            assert!(
+                ProxyResponse::from_payload(payload.clone()).is_err(),
                 "{payload:?}"
             );
         }
@@ -509,7 +524,7 @@ mod tests {
             with(HEADERS_MAX).unwrap().head.headers.len(),
             HEADERS_MAX + 1
         );
-        assert_eq!(with(100_000), Err(MalformedResponse));
+        assert_eq!(with(100_000), Err(BAD_HEADERS));
     }
 
     #[test]
@@ -595,9 +610,8 @@ mod tests {
             "",
             r#"{"statusCode": 200, "headers": 1}"#,
         ] {
-            assert_eq!(
-                ProxyResponse::from_payload_v1(response.as_bytes(), ""),
-                Err(MalformedResponse),
+            assert!(
+                ProxyResponse::from_payload_v1(response.as_bytes(), "").is_err(),
                 "{response}"
             );
         }

@@ -32,18 +32,19 @@ pub(super) async fn check(
     route: &Route,
 ) -> Result<(), GatewayRejection> {
     let method = &route.method.shown;
+    let missing = || GatewayRejection::authorizer_failure("the authorizer does not exist");
     match method.text("authorizationType") {
         Some("AWS_IAM") => authorize_iam(exchange),
         Some("CUSTOM") => {
             let id = method.text("authorizerId").unwrap_or_default();
             let authorizer = exchange.program.authorizers.get(id).cloned();
-            let authorizer = authorizer.ok_or_else(GatewayRejection::authorizer_failure)?;
+            let authorizer = authorizer.ok_or_else(missing)?;
             authorize_with_lambda(exchange, route, &authorizer).await
         }
         Some("COGNITO_USER_POOLS") => {
             let id = method.text("authorizerId").unwrap_or_default();
             let authorizer = exchange.program.authorizers.get(id).cloned();
-            let authorizer = authorizer.ok_or_else(GatewayRejection::authorizer_failure)?;
+            let authorizer = authorizer.ok_or_else(missing)?;
             let scopes = texts(method.get("authorizationScopes"));
             let claims = token(exchange, &authorizer, &scopes).await?;
             exchange.context["authorizer"] = json!({ "claims": jwt::claims_for_rest_api(claims) });
@@ -312,6 +313,6 @@ async fn decision(
         .await
         .map_err(|error| match error {
             AuthorizerError::Unauthorized => GatewayRejection::unauthorized(),
-            AuthorizerError::Failed => GatewayRejection::authorizer_failure(),
+            AuthorizerError::Failed(cause) => GatewayRejection::authorizer_failure(cause),
         })
 }

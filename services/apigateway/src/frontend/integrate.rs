@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use hearth_apigateway_shared::functions::{FunctionTarget, TENANT_HEADER, function_arn_from_uri};
+use hearth_apigateway_shared::functions::{
+    FUNCTION_ERROR, FunctionTarget, NOT_INVOKED, TENANT_HEADER, function_arn_from_uri,
+};
 use hearth_apigateway_shared::mapping::{Mapping, ParameterLocation, expand_stage_variables};
 use hearth_apigateway_shared::roles::{CALLER_CREDENTIALS, PRINCIPAL, assume_role};
 use hearth_kit::requests::Invoke;
@@ -49,7 +51,10 @@ async fn function(
 ) -> Result<Response<Bytes>, GatewayRejection> {
     // "The integration request's HTTP method must be POST" for functions.
     if integration.method.as_deref() != Some("POST") {
-        return Err(GatewayRejection::configuration_error(500));
+        return Err(GatewayRejection::configuration_error(
+            500,
+            "the integration's method is not POST",
+        ));
     }
     // AWS does not apply parameter mappings to the events of functions.
     let event = event::event(exchange, route);
@@ -66,7 +71,7 @@ async fn function(
         .map(|mapping| mapping.values(&mapping_input))
         .transpose();
     let tenant_id = tenants
-        .map_err(|_| GatewayRejection::configuration_error(500))?
+        .map_err(|_| GatewayRejection::configuration_error(500, "a parameter mapping failed"))?
         .and_then(|mut values| values.pop());
     if integration.is_streamed {
         return streamed(
@@ -93,11 +98,14 @@ async fn function(
     )
     .await;
     let invoked = invoked.map_err(|failure| {
-        GatewayRejection::configuration_error(if failure.status == 403 { 500 } else { 502 })
+        GatewayRejection::configuration_error(
+            if failure.status == 403 { 500 } else { 502 },
+            NOT_INVOKED,
+        )
     })?;
     exchange.log_response(200, &HeaderMap::new(), &invoked.payload);
     if invoked.is_error {
-        return Err(GatewayRejection::configuration_error(502));
+        return Err(GatewayRejection::configuration_error(502, FUNCTION_ERROR));
     }
     let accept = exchange.header(&http::header::ACCEPT);
     let mut response = reply::response(
@@ -124,10 +132,11 @@ async fn streamed(
     tenant_id: Option<String>,
     payload: Bytes,
 ) -> Result<Response<Bytes>, GatewayRejection> {
-    let broken = |_: CallError| GatewayRejection::configuration_error(500);
+    let broken = |_: CallError| GatewayRejection::configuration_error(500, NOT_INVOKED);
     let uri = expand(exchange, &integration.uri).map_err(broken)?;
-    let function =
-        function_arn_from_uri(&uri).ok_or_else(|| GatewayRejection::configuration_error(500))?;
+    let function = function_arn_from_uri(&uri).ok_or_else(|| {
+        GatewayRejection::configuration_error(500, "the integration's URI names no function")
+    })?;
     if let Some(role) = &integration.credentials {
         let role = with_role(exchange, role).map_err(broken)?;
         // Check the role's permission with a dry run. Lambda authorizes it like a real invocation,

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use hearth_apigateway_shared::mapping::{EXPANDED_MAX_BYTES, Mapping, ParameterLocation};
+use hearth_aws_protocol::proxy::reply::ApplicationFailure;
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use serde_json::{Map, Value, json};
 
@@ -21,7 +22,9 @@ pub(super) struct GatewayRejection {
     error: &'static str,
     message: Option<String>,
     /// The status, if it differs from the type's default.
-    status: Option<u16>,
+    pub(super) status: Option<u16>,
+    /// The cause of a server error, for the log.
+    cause: Option<ApplicationFailure>,
 }
 
 impl GatewayRejection {
@@ -31,11 +34,17 @@ impl GatewayRejection {
             error,
             message: None,
             status: None,
+            cause: None,
         }
     }
 
     fn saying(mut self, message: impl Into<String>) -> Self {
         self.message = Some(message.into());
+        self
+    }
+
+    fn because(mut self, cause: &'static str) -> Self {
+        self.cause = Some(ApplicationFailure(cause));
         self
     }
 
@@ -69,11 +78,12 @@ impl GatewayRejection {
     }
 
     /// The authorizer returned no valid response. AWS's message is null.
-    pub(super) fn authorizer_failure() -> Self {
+    pub(super) fn authorizer_failure(cause: &'static str) -> Self {
         Self::new(
             "AUTHORIZER_CONFIGURATION_ERROR",
             "AuthorizerConfigurationException",
         )
+        .because(cause)
     }
 
     /// The request has no valid API key.
@@ -113,22 +123,26 @@ impl GatewayRejection {
     }
 
     /// The API's configuration or its function's response is invalid.
-    pub(super) fn configuration_error(status: u16) -> Self {
+    pub(super) fn configuration_error(status: u16, cause: &'static str) -> Self {
         let mut rejection = Self::new("DEFAULT_5XX", "InternalServerErrorException");
         rejection.status = Some(status);
-        rejection.saying("Internal server error")
+        rejection.saying("Internal server error").because(cause)
     }
 
     /// The endpoint did not respond in time.
     pub(super) fn integration_timeout() -> Self {
         let rejection = Self::new("INTEGRATION_TIMEOUT", "InternalServerErrorException");
-        rejection.saying("Endpoint request timed out")
+        rejection
+            .saying("Endpoint request timed out")
+            .because("the integration timed out")
     }
 
     /// The endpoint cannot be reached.
     pub(super) fn unreachable() -> Self {
         let rejection = Self::new("INTEGRATION_FAILURE", "InternalServerErrorException");
-        rejection.saying("Network error communicating with endpoint")
+        rejection
+            .saying("Network error communicating with endpoint")
+            .because("the integration's server cannot be reached")
     }
 
     /// Whether the owner of the API does not pay for the request. AWS does not charge for failed
@@ -153,11 +167,18 @@ impl GatewayRejection {
             .or_else(|| number(status(self.kind)?));
         let context = self.context(exchange);
         let templates = configured.and_then(|configured| configured.map("responseTemplates"));
-        let (code, (content_type, body)) = match self.body(templates, &context) {
-            Some(body) => (code, body),
-            None => (None, Self::configuration_error(500).default_body()),
+        let (code, cause, (content_type, body)) = match self.body(templates, &context) {
+            Some(body) => (code, self.cause, body),
+            None => {
+                let failed =
+                    Self::configuration_error(500, "the gateway response's template failed");
+                (None, failed.cause, failed.default_body())
+            }
         };
         let mut response = Response::new(Bytes::from(body));
+        if let Some(cause) = cause {
+            response.extensions_mut().insert(cause);
+        }
         *response.status_mut() = code
             .and_then(|code| StatusCode::from_u16(code).ok())
             .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -295,7 +316,7 @@ mod tests {
         let paid = [
             GatewayRejection::bad_body(),
             GatewayRejection::integration_timeout(),
-            GatewayRejection::configuration_error(502),
+            GatewayRejection::configuration_error(502, ""),
         ];
         assert!(!paid.iter().any(GatewayRejection::is_free));
     }

@@ -31,22 +31,26 @@ pub(super) fn response(
     payload: &[u8],
     takes_binary: bool,
 ) -> Result<Response<Bytes>, GatewayRejection> {
-    let malformed = || GatewayRejection::configuration_error(502);
-    let mut members: Map<String, Value> =
-        hearth_core::json::from_slice(payload).map_err(|_| malformed())?;
+    let malformed = |cause| GatewayRejection::configuration_error(502, cause);
+    let mut members: Map<String, Value> = hearth_core::json::from_slice(payload)
+        .map_err(|_| malformed("the response is not a JSON object"))?;
     if !members
         .iter()
         .all(|(name, value)| is_valid_member(name, value))
     {
-        return Err(malformed());
+        return Err(malformed(
+            "the response has an unknown member, or one of the wrong type",
+        ));
     }
     let is_base64 = members.remove("isBase64Encoded") == Some(Value::Bool(true));
-    let mut reply =
-        ProxyResponse::from_v1_members(members, "application/json").map_err(|_| malformed())?;
+    let mut reply = ProxyResponse::from_v1_members(members, "application/json")
+        .map_err(|error| malformed(error.0))?;
     if takes_binary && is_base64 {
         let decoded = STANDARD.decode(&reply.body);
         reply.body = decoded
-            .map_err(|_| GatewayRejection::configuration_error(500))?
+            .map_err(|_| {
+                GatewayRejection::configuration_error(500, "the body is not valid base64")
+            })?
             .into();
     }
     Ok(reply.into())
@@ -84,7 +88,7 @@ mod tests {
             ("", false, Err(502)),
         ] {
             let response = response(payload.as_bytes(), takes_binary);
-            let expected = expected.map_err(GatewayRejection::configuration_error);
+            let response = response.map_err(|rejection| rejection.status.unwrap());
             let shown = response.map(|response| {
                 let text = String::from_utf8(response.body().to_vec()).unwrap();
                 (response.status().as_u16(), text)

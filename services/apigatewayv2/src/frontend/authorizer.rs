@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::integration::invoke_function;
 use super::mapping::expand;
 use super::request::{ClientIdentity, RoutedRequest};
-use super::{error_response, event};
+use super::{error_response, event, failed};
 use crate::program::{Authorizer, AuthorizerKind, LambdaAuthorizer, Route, RouteAuthorization};
 
 /// Authorizes the client of a request. The error is the response to send.
@@ -56,8 +56,8 @@ fn forbidden() -> RejectionResponse {
     error_response(StatusCode::FORBIDDEN, "Forbidden").into()
 }
 
-fn failed() -> RejectionResponse {
-    error_response(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error").into()
+fn bad_expression() -> RejectionResponse {
+    failed("an expression of the authorizer cannot be expanded").into()
 }
 
 fn unauthorized() -> RejectionResponse {
@@ -92,7 +92,7 @@ async fn token(
         response
     };
     let source = authorizer.sources.first().map_or("", String::as_str);
-    let sent = expand(source, |name| request.variable(name)).ok_or_else(failed)?;
+    let sent = expand(source, |name| request.variable(name)).ok_or_else(bad_expression)?;
     let token = jwt::bearer_token(&sent);
     if token.is_empty() {
         return Err(challenge(""));
@@ -131,8 +131,8 @@ async fn function(
             None => expand(source, |name| request.variable(name)),
         })
         .collect();
-    let values = values.ok_or_else(failed)?;
-    let uri = expand(&lambda.uri, |name| request.variable(name)).ok_or_else(failed)?;
+    let values = values.ok_or_else(bad_expression)?;
+    let uri = expand(&lambda.uri, |name| request.variable(name)).ok_or_else(bad_expression)?;
     let query = AuthorizerQuery {
         authorizer: &authorizer.id,
         identity: &values,
@@ -150,7 +150,7 @@ async fn function(
     let result = request.stage.cache.authorizers.result(query, invocation);
     let result = result.await.map_err(|error| match error {
         AuthorizerError::Unauthorized => unauthorized(),
-        AuthorizerError::Failed => failed(),
+        AuthorizerError::Failed(cause) => Box::new(failed(cause)),
     })?;
     if result.evaluate(&request.invoke_request()) != PolicyResult::Allow {
         return Err(forbidden());

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use hearth_apigateway_shared::functions::{FunctionTarget, function_arn_from_uri};
+use hearth_apigateway_shared::functions::{
+    FUNCTION_ERROR, FunctionTarget, NOT_INVOKED, function_arn_from_uri,
+};
 use hearth_apigateway_shared::roles::assume_role;
-use hearth_aws_protocol::proxy::reply::{ProxyResponse, json_response};
+use hearth_aws_protocol::proxy::reply::{ApplicationFailure, ProxyResponse, json_response};
 use hearth_kit::{CallError, Context, InvocationOutput};
 use http::header::{
     CONNECTION, CONTENT_LENGTH, HOST, HeaderName, HeaderValue, TRANSFER_ENCODING, UPGRADE,
@@ -18,7 +20,7 @@ use serde_json::{Map, Value, json};
 
 use super::mapping::expand;
 use super::request::RoutedRequest;
-use super::{error_response, event};
+use super::{error_response, event, failed};
 use crate::program::Integration;
 
 /// The content type for a response that specifies none. The value comes from AWS's own test tool,
@@ -67,10 +69,6 @@ const NUMBERS: [&str; 4] = [
     "WaitTimeSeconds",
 ];
 
-fn failed() -> Response<Bytes> {
-    error_response(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error")
-}
-
 /// Runs the integration of a route, with its timeout.
 pub(crate) async fn run(
     mut request: RoutedRequest<'_>,
@@ -80,7 +78,7 @@ pub(crate) async fn run(
     let time = platform.function_timeout(Duration::from_millis(integration.timeout_ms));
     let is_action = integration.subtype.is_some();
     if !is_action && request.change(&integration.parameters).is_none() {
-        return failed();
+        return failed("a mapping of the request failed");
     }
     let work = async {
         match (integration.kind.as_str(), &integration.subtype) {
@@ -89,15 +87,19 @@ pub(crate) async fn run(
             _ => invoke(&request, integration).await,
         }
     };
-    let late = || error_response(StatusCode::SERVICE_UNAVAILABLE, "Service Unavailable");
     let mut response = match select(pin!(work), pin!(platform.wait(time))).await {
         Either::Left((response, _)) => response,
-        Either::Right(_) => late(),
+        Either::Right(_) => {
+            let mut late = error_response(StatusCode::SERVICE_UNAVAILABLE, "Service Unavailable");
+            late.extensions_mut()
+                .insert(ApplicationFailure("the integration timed out"));
+            late
+        }
     };
     if let Some(changes) = integration.responses.get(response.status().as_str())
         && request.map_response(&mut response, changes).is_none()
     {
-        return failed();
+        return failed("a mapping of the response failed");
     }
     response
 }
@@ -108,7 +110,7 @@ async fn invoke(request: &RoutedRequest<'_>, integration: &Integration) -> Respo
         return error_response(StatusCode::PAYLOAD_TOO_LARGE, "Request Entity Too Large");
     }
     let Some(uri) = expand(&integration.uri, |name| request.variable(name)) else {
-        return failed();
+        return failed("the integration's URI cannot be expanded");
     };
     let source = request.source_arn();
     let payload = call_function(
@@ -118,31 +120,33 @@ async fn invoke(request: &RoutedRequest<'_>, integration: &Integration) -> Respo
         &source,
         event.into(),
     );
-    let Some(payload) = payload.await else {
-        return failed();
+    let payload = match payload.await {
+        Ok(payload) => payload,
+        Err(cause) => return failed(cause),
     };
     let reply = if integration.is_new {
         ProxyResponse::from_payload_with_default_type(payload, UNNAMED)
     } else {
         ProxyResponse::from_payload_v1(&payload, UNNAMED)
     };
-    reply.map_or_else(|_| failed(), Response::from)
+    reply.map_or_else(|error| failed(error.0), Response::from)
 }
 
-/// Invokes the function in a URI and returns its response, or `None` if it failed or may not be
-/// invoked.
+/// Invokes the function in a URI and returns its response, or the cause of its failure.
 pub(crate) async fn call_function(
     cx: &Context,
     uri: &str,
     role: Option<&str>,
     source_arn: &str,
     payload: Bytes,
-) -> Option<Bytes> {
+) -> Result<Bytes, &'static str> {
     let invoked = invoke_function(cx, uri, role, source_arn, payload)
         .await
         .inspect_err(|error| tracing::debug!(code = %error.code, "a function cannot be invoked"))
-        .ok()?;
-    (!invoked.is_error).then_some(invoked.payload)
+        .map_err(|_| NOT_INVOKED)?;
+    (!invoked.is_error)
+        .then_some(invoked.payload)
+        .ok_or(FUNCTION_ERROR)
 }
 
 /// Invokes the function in a URI, which may also be the function's ARN. The call is authorized by
@@ -169,7 +173,7 @@ async fn fetch(routed: &RoutedRequest<'_>, integration: &Integration) -> Respons
     const OF_THE_CONNECTION: [HeaderName; 5] =
         [CONNECTION, CONTENT_LENGTH, HOST, TRANSFER_ENCODING, UPGRADE];
     let Some(mut uri) = expand(&integration.uri, |name| routed.variable(name)) else {
-        return failed();
+        return failed("the integration's URI cannot be expanded");
     };
     for (name, value) in &routed.path_parameters {
         let value = utf8_percent_encode(value, IN_PATH).to_string();
@@ -198,7 +202,7 @@ async fn fetch(routed: &RoutedRequest<'_>, integration: &Integration) -> Respons
         .uri(&uri)
         .body(routed.body.clone())
     else {
-        return failed();
+        return failed("the integration's URL or method is invalid");
     };
     let mut headers = routed.parts.headers.clone();
     for name in &OF_THE_CONNECTION {
@@ -224,7 +228,7 @@ async fn fetch(routed: &RoutedRequest<'_>, integration: &Integration) -> Respons
         }
         Err(error) => {
             tracing::debug!(code = %error.code, "an integration failed");
-            failed()
+            failed("the integration's server cannot be reached")
         }
     }
 }
@@ -246,12 +250,12 @@ async fn call_service_action(
 ) -> Response<Bytes> {
     let mut actions = ACTIONS.iter();
     let Some((_, service, operation)) = actions.find(|(name, ..)| *name == action) else {
-        return failed();
+        return failed("the integration's action is unknown");
     };
     let role = integration.credentials.as_deref().unwrap_or_default();
     // Harmless: the client gets a 500 if the API's role cannot be assumed.
     let Ok(cx) = assume_role(request.cx, role) else {
-        return failed();
+        return failed("the integration's role cannot be assumed");
     };
     let parameters = integration.parameters.iter();
     let parameters = parameters.filter(|(name, _)| *name != "Region");
@@ -262,7 +266,7 @@ async fn call_service_action(
         })
         .collect();
     let Some(members) = members else {
-        return failed();
+        return failed("a parameter of the action cannot be expanded");
     };
     let input = match *operation {
         "PutEvents" => json!({"Entries": [members]}),

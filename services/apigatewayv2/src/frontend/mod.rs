@@ -21,7 +21,7 @@ use hearth_apigateway_shared::access_log::{self, AccessLogs};
 use hearth_apigateway_shared::authorization::has_dot_segment;
 use hearth_apigateway_shared::metrics::CompletedRequest;
 use hearth_aws_protocol::cors::CorsRequest;
-use hearth_aws_protocol::proxy::reply::json_response;
+use hearth_aws_protocol::proxy::reply::{ApplicationFailure, json_response};
 use hearth_core::usage::items::HTTP_REQUESTS;
 use hearth_kit::{Context, FrontendFuture, HttpFrontend};
 use http::header::HeaderValue;
@@ -49,6 +49,13 @@ pub(crate) fn http_frontend() -> HttpFrontend {
 /// Returns the gateway's own error response: `{"message":"Not Found"}`.
 pub(crate) fn error_response(status: StatusCode, message: &str) -> Response<Bytes> {
     json_response(status, &json!({"message": message}))
+}
+
+/// Returns the response with the status 500. Only the log shows the cause.
+fn failed(cause: &'static str) -> Response<Bytes> {
+    let mut response = error_response(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error");
+    response.extensions_mut().insert(ApplicationFailure(cause));
+    response
 }
 
 fn not_found() -> Response<Bytes> {
@@ -164,7 +171,7 @@ async fn handle_request(
             }
             return response;
         }
-        (Ok(_), None) => error_response(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error"),
+        (Ok(_), None) => failed("the route has no integration"),
     };
     if let Some(format) = log {
         write(cx, &api.id, &stage, &line(&request, format), &response);
@@ -360,6 +367,8 @@ mod tests {
         );
         let expected = (500, r#"{"message":"Internal Server Error"}"#);
         assert_eq!(shown(&response), expected, "this format needs a status");
+        let cause = response.extensions().get::<super::ApplicationFailure>();
+        assert!(cause.unwrap().0.contains("no statusCode"));
         let event = site.event();
         assert_eq!(event["multiValueHeaders"]["x-a"], json!(["1", "2"]));
         assert_eq!(

@@ -292,7 +292,7 @@ async fn run_integration(
     }
     let credentials = integration.credentials.as_deref();
     let payload = call_function(cx, &uri, credentials, &source_arn, event.to_string().into());
-    let payload = payload.await.ok_or(IntegrationFailure)?;
+    let payload = payload.await.map_err(|_| IntegrationFailure)?;
     ProxyResponse::from_payload_v1(&payload, "application/json").map_err(|_| IntegrationFailure)
 }
 
