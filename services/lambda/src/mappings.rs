@@ -117,7 +117,7 @@ pub(super) async fn create(
         plan.create(new).map_err(from_kit_error)?;
     })
     .map_err(from_kit_error)?;
-    Ok(document(cx, &mapping))
+    Ok(document(cx, &mapping, None))
 }
 
 /// Records a mapping as its function's newest.
@@ -196,8 +196,9 @@ pub(super) async fn update(
         found.value = next.map_err(api_error)?;
         Ok(())
     };
+    let result = last_result(cx, &id).await?;
     let changed = resources::change(cx, &id, not_found, change).await?;
-    Ok(document(cx, &changed.value))
+    Ok(document(cx, &changed.value, result))
 }
 
 pub(super) async fn delete(
@@ -205,6 +206,7 @@ pub(super) async fn delete(
     input: DeleteEventSourceMappingRequest,
 ) -> Result<EventSourceMappingConfiguration, ApiError> {
     let id = input.uuid;
+    let result = last_result(cx, &id).await?;
     let (found, now) = transact!(cx, |plan| {
         let found = find::<Mapping>(cx, &id).await?.ok_or_else(not_found)?;
         let now = UnixMs(cx.platform.unix_ms());
@@ -228,7 +230,7 @@ pub(super) async fn delete(
         last_modified: now,
         ..found.value
     };
-    Ok(document(cx, &deleted))
+    Ok(document(cx, &deleted, result))
 }
 
 /// Deletes the positions of a mapping in its stream.
@@ -256,21 +258,17 @@ pub(super) async fn get(
 ) -> Result<EventSourceMappingConfiguration, ApiError> {
     let found = find::<Mapping>(cx, &input.uuid).await?;
     let mapping = found.ok_or_else(not_found)?.value;
-    // For a stream, the mapping's `LastProcessingResult` comes from the progress documents of its
-    // shards.
-    let own = ShardProgress::name(&mapping.id, "");
+    Ok(document(cx, &mapping, last_result(cx, &mapping.id).await?))
+}
+
+/// Returns a mapping's `LastProcessingResult`, which its reader stores with its positions.
+async fn last_result(cx: &Context, id: &str) -> Result<Option<String>, ApiError> {
+    let own = ShardProgress::name(id, "");
     let positions = cx.scan::<ShardProgress>(&own, None, PAGE_MAX).await;
     let (positions, _) = positions.map_err(from_kit_error)?;
-    let results = positions.iter().map(|one| &one.value);
-    let results = results.filter(|one| one.last_result().is_some());
-    // A problem with the source takes precedence over problems with the function.
-    let worst = results.min_by_key(|one| (one.problem.is_none(), one.is_ok));
-    let result = worst.and_then(ShardProgress::last_result);
-    let output = document(cx, &mapping);
-    Ok(EventSourceMappingConfiguration {
-        last_processing_result: result.or(output.last_processing_result),
-        ..output
-    })
+    Ok(ShardProgress::worst_result(
+        positions.iter().map(|one| &one.value),
+    ))
 }
 
 pub(super) async fn list(
@@ -295,10 +293,13 @@ pub(super) async fn list(
         .list("", after, limit, take)
         .await
         .map_err(from_kit_error)?;
-    let output = mappings.iter().map(|one| document(cx, one));
+    let mut output = Vec::new();
+    for one in &mappings {
+        output.push(document(cx, one, last_result(cx, &one.id).await?));
+    }
     Ok(ListEventSourceMappingsResponse {
         next_marker,
-        event_source_mappings: Some(output.collect()),
+        event_source_mappings: Some(output),
     })
 }
 
@@ -407,7 +408,11 @@ fn has_pollers(config: &ProvisionedPollerConfig) -> bool {
 }
 
 /// Returns a mapping as AWS returns it.
-fn document(cx: &Context, mapping: &Mapping) -> EventSourceMappingConfiguration {
+fn document(
+    cx: &Context,
+    mapping: &Mapping,
+    last_result: Option<String>,
+) -> EventSourceMappingConfiguration {
     let (region, account) = (&cx.region, cx.account());
     // Harmless: the kind of a stored mapping was checked when it was created.
     let kind = mapping.kind().ok();
@@ -431,7 +436,7 @@ fn document(cx: &Context, mapping: &Mapping) -> EventSourceMappingConfiguration 
             None => arn,
         }),
         last_modified: Timestamp::from_unix_ms(mapping.last_modified.0),
-        last_processing_result: kind.and_then(|kind| kind.last_result().map(str::to_owned)),
+        last_processing_result: last_result.or_else(|| kind?.last_result().map(str::to_owned)),
         state: Some(mapping.state(now).to_owned()),
         state_transition_reason: reason,
         starting_position: members.get("StartingPosition"),

@@ -73,6 +73,8 @@ def test_a_poisoned_record_is_found_by_halving_and_reported(cluster, client, ser
         ["c"],
     ]
     until(lambda: client.get_event_source_mapping(UUID=uuid)["LastProcessingResult"] == "OK", "the last result")
+    [listed] = client.list_event_source_mappings(FunctionName=name)["EventSourceMappings"]
+    assert listed["LastProcessingResult"] == "OK"
 
 
 def test_records_that_are_reported_come_again_with_those_behind(cluster, client, name):

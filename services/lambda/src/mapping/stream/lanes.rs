@@ -412,6 +412,7 @@ impl ShardLanes {
                 self.settle(&batch.entries);
             }
             BatchOutcome::Rejected => {
+                self.is_ok = Some(false);
                 batch.due = now.monotonic.plus(REJECTED.delay_ms(batch.rejections));
                 batch.rejections = batch.rejections.saturating_add(1);
                 self.lanes[lane].batches.push_front(batch);

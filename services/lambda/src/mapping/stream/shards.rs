@@ -70,7 +70,18 @@ impl ShardProgress {
         }
     }
 
-    /// Returns `LastProcessingResult` of a mapping.
+    /// Returns `LastProcessingResult` of a mapping. A problem with the source takes precedence over
+    /// a failure of the function, and a shard that is still read over one that is complete.
+    pub fn worst_result<'a>(shards: impl Iterator<Item = &'a Self>) -> Option<String> {
+        let results = shards.filter(|one| one.last_result().is_some());
+        let worst = results.min_by_key(|one| {
+            let is_complete = one.position == ShardPosition::End;
+            (one.problem.is_none(), is_complete, one.is_ok)
+        });
+        worst?.last_result()
+    }
+
+    /// Returns the processing result of this shard.
     pub fn last_result(&self) -> Option<String> {
         if let Some(problem) = &self.problem {
             return Some(format!("PROBLEM: {problem}"));
@@ -153,6 +164,26 @@ mod tests {
             let next = next(&listed, &set(read), &set(completed));
             let next: Vec<&str> = next.iter().map(|shard| shard.id.as_str()).collect();
             assert_eq!(next, expected, "{read:?} {completed:?}");
+        }
+    }
+
+    #[test]
+    fn a_complete_shard_does_not_hide_the_current_result() {
+        let [idle, ok, failed] =
+            [None, Some(true), Some(false)].map(|is_ok| ShardProgress::result(is_ok, None));
+        let complete = ShardProgress {
+            position: ShardPosition::End,
+            ..failed.clone()
+        };
+        for (shards, expected) in [
+            ([&idle, &idle], None),
+            ([&complete, &ok], Some("OK")),
+            ([&ok, &failed], Some("PROBLEM: Function call failed")),
+        ] {
+            assert_eq!(
+                ShardProgress::worst_result(shards.into_iter()).as_deref(),
+                expected
+            );
         }
     }
 }
