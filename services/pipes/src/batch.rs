@@ -8,7 +8,7 @@ use hearth_core::Arn;
 use hearth_core::ids::timestamp;
 use hearth_core::limits::SYNC_REQUEST_MAX_BYTES;
 use hearth_kit::consumer::DeliveryOutcome;
-use hearth_kit::{CallError, Context, Target, TargetMessage};
+use hearth_kit::{CallError, Context, MetricScope, Target, TargetMessage};
 use hearth_lambda::mapping::Pipe;
 use hearth_lambda::mapping::delivery::{RecordOutcomes, SourceBatch};
 use serde_json::json;
@@ -36,6 +36,26 @@ pub async fn pass(
         at: timestamp(now),
     };
     let passed = carry(cx, &variables, batch).await;
+    let records = batch.records.len();
+    let is_partial = passed
+        .as_ref()
+        .is_ok_and(|outcomes| outcomes.retried(records).next().is_some());
+    count(
+        cx,
+        pipe,
+        &[
+            ("Invocations", "None", 1.0),
+            ("EventCount", "None", records as f64),
+            ("EventSize", "Bytes", batch.event.len() as f64),
+            (
+                "Duration",
+                "Milliseconds",
+                cx.platform.unix_ms().saturating_sub(now) as f64,
+            ),
+            ("ExecutionFailed", "None", f64::from(passed.is_err())),
+            ("ExecutionPartiallyFailed", "None", f64::from(is_partial)),
+        ],
+    );
     if let Err(failure) = &passed
         && let Err(error) = log(cx, &variables, failure).await
     {
@@ -43,6 +63,16 @@ pub async fn pass(
         reporter.outcome(&DeliveryOutcome::dropped(error));
     }
     passed
+}
+
+/// Records values of a pipe's metrics. Source:
+/// <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-pipes-monitoring.html>
+fn count(cx: &Context, pipe: &Pipe, values: &[(&str, &str, f64)]) {
+    let scope = MetricScope {
+        namespace: "AWS/EventBridge/Pipes",
+        dimensions: &[&[("PipeName", pipe.name())]],
+    };
+    cx.count(cx.account(), scope, values);
 }
 
 async fn carry(
@@ -53,14 +83,18 @@ async fn carry(
     let role = cx.assume_role(&variables.pipe.role, crate::PRINCIPAL, &variables.pipe.arn)?;
     let events = events(batch)?.into_iter();
     let (ids, events): (Vec<_>, Vec<_>) = events.map(|PipeEvent { id, json }| (id, json)).unzip();
-    let events = enrich(&role, variables, events).await?;
+    let count_failure = |name: &str| count(cx, variables.pipe, &[(name, "None", 1.0)]);
+    let events = enrich(&role, variables, events).await;
+    let events = events.inspect_err(|_| count_failure("EnrichmentStageFailed"))?;
     let parameters = variables.settings.target_parameters.as_ref();
     let template = parameters.and_then(|all| all.input_template.as_deref());
-    let sent = OutgoingEvent::all(events, template, variables)?;
+    let sent = OutgoingEvent::all(events, template, variables);
+    let sent = sent.inspect_err(|_| count_failure("TargetStageFailed"))?;
     let failed = if sent.is_empty() {
         FailedEvents::default()
     } else {
-        target::send(&role, variables, &sent).await?
+        let failed = target::send(&role, variables, &sent).await;
+        failed.inspect_err(|_| count_failure("TargetStageFailed"))?
     };
     Ok(outcomes(
         &ids,

@@ -150,6 +150,23 @@ fn the_caller_must_be_allowed_to_write_to_the_log_group() {
 }
 
 #[test]
+fn a_batch_is_counted_in_the_metrics() {
+    let world = TestEnv::new();
+    let records = json!([message("1", &json!("good")), message("2", &json!("bad"))]);
+    world.pass(json!({"Target": format!("{QUEUE}2")}), records);
+    let points = world.cx.part::<hearth_kit::Counters>().take();
+    let sum = |name: &str| -> f64 {
+        let named = points
+            .values()
+            .flatten()
+            .filter(|point| point.metric.name == name);
+        named.map(|point| point.stats.sum).sum()
+    };
+    let names = ["EventCount", "ExecutionPartiallyFailed", "ExecutionFailed"];
+    assert_eq!(names.map(sum), [2.0, 1.0, 0.0]);
+}
+
+#[test]
 fn a_pipe_is_made_changed_and_deleted() {
     let world = TestEnv::new();
     let pipe = json!({
