@@ -57,7 +57,10 @@ fn mark(has_failed: bool) -> Cell {
 }
 
 fn summary(screen: &mut Screen, invocation: &Invocation) {
+    let is_http = matches!(invocation.trigger.type_.as_str(), "url" | "apigateway");
     let outcome = match invocation.outcome.as_str() {
+        // The request fails all the same if the result is malformed.
+        "Success" if is_http => "returned a result in",
         "Success" => "succeeded in",
         "Timeout" => "timed out after",
         "OutOfMemory" => "ran out of memory after",

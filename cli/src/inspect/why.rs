@@ -114,6 +114,8 @@ fn not_found(args: &WhyArgs) -> String {
         (Some(id), _) => format!(
             "no record of the request {id:?}. The usual reasons:\n  \
              - It is a trace id, or only a part of a request id.\n  \
+             - An API or a function URL responded without an invocation. For a 5xx status, the\n    \
+             gateway's log has the cause, in the line \"a request failed\" with this id.\n  \
              - The invocation is still queued or running.\n  \
              - It succeeded under heavy load, when only some successes are recorded.\n  \
              - It is older than the retention of its log group.\n  \

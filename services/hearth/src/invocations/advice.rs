@@ -48,7 +48,25 @@ pub(super) fn advise(record: &InvocationRecord, calls: &[CallRecord]) -> Vec<Adv
     all.extend(limits(record));
     all.extend(waits(record));
     all.extend(handler_time(record, calls));
+    all.extend(later_steps(record));
     all
+}
+
+/// Names the steps after the invocation that can fail, because its record does not show them.
+fn later_steps(record: &InvocationRecord) -> Option<Advice> {
+    let (trigger, is_success) = (&record.trigger, record.outcome == Outcome::Success);
+    let text = match trigger.kind.as_str() {
+        "url" | "apigateway" if is_success => {
+            "The client still gets a 5xx status if the function's result is malformed. The gateway's \
+             log then has the cause, in the line \"a request failed\" with the client's request id."
+        }
+        kind if kind != "sqs" && trigger.is_async && !is_success => {
+            "This record does not show whether a dead-letter queue or a destination received the \
+             failure. If one denied it, the gateway's log has a line with \"could not be notified\"."
+        }
+        _ => return None,
+    };
+    Some(advice("LaterSteps", "Info", text.to_owned()))
 }
 
 /// Returns the notice for a trace that is too large to read.
@@ -287,6 +305,23 @@ mod tests {
             .into_iter()
             .filter_map(|one| one.text)
             .collect()
+    }
+
+    #[test]
+    fn later_steps_are_named_only_where_they_can_fail() {
+        for (kind, is_async, outcome, expected) in [
+            ("url", false, Outcome::Success, true),
+            ("invoke", true, Outcome::Error, true),
+            ("invoke", false, Outcome::Error, false),
+            ("sqs", true, Outcome::Error, false),
+        ] {
+            let mut record = InvocationRecord {
+                outcome,
+                ..InvocationRecord::default()
+            };
+            (record.trigger.kind, record.trigger.is_async) = (kind.to_owned(), is_async);
+            assert_eq!(later_steps(&record).is_some(), expected, "{kind}");
+        }
     }
 
     #[test]
