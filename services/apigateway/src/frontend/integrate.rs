@@ -17,7 +17,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response};
 
 use super::exchange::Exchange;
 use super::program::Integration;
-use super::rejection::GatewayRejection;
+use super::rejection::{GatewayRejection, server_error};
 use super::routes::Route;
 use super::{event, mapped_integration, reply};
 
@@ -51,10 +51,7 @@ async fn function(
 ) -> Result<Response<Bytes>, GatewayRejection> {
     // "The integration request's HTTP method must be POST" for functions.
     if integration.method.as_deref() != Some("POST") {
-        return Err(GatewayRejection::configuration_error(
-            500,
-            "the integration's method is not POST",
-        ));
+        return Err(server_error("the integration's method is not POST"));
     }
     // AWS does not apply parameter mappings to the events of functions.
     let event = event::event(exchange, route);
@@ -71,7 +68,7 @@ async fn function(
         .map(|mapping| mapping.values(&mapping_input))
         .transpose();
     let tenant_id = tenants
-        .map_err(|_| GatewayRejection::configuration_error(500, "a parameter mapping failed"))?
+        .map_err(|_| server_error("a parameter mapping failed"))?
         .and_then(|mut values| values.pop());
     if integration.is_streamed {
         return streamed(
@@ -132,11 +129,10 @@ async fn streamed(
     tenant_id: Option<String>,
     payload: Bytes,
 ) -> Result<Response<Bytes>, GatewayRejection> {
-    let broken = |_: CallError| GatewayRejection::configuration_error(500, NOT_INVOKED);
+    let broken = |_: CallError| server_error(NOT_INVOKED);
     let uri = expand(exchange, &integration.uri).map_err(broken)?;
-    let function = function_arn_from_uri(&uri).ok_or_else(|| {
-        GatewayRejection::configuration_error(500, "the integration's URI names no function")
-    })?;
+    let function = function_arn_from_uri(&uri)
+        .ok_or_else(|| server_error("the integration's URI names no function"))?;
     if let Some(role) = &integration.credentials {
         let role = with_role(exchange, role).map_err(broken)?;
         // Check the role's permission with a dry run. Lambda authorizes it like a real invocation,

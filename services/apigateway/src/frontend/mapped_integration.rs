@@ -24,7 +24,7 @@ use serde_json::Map;
 use super::exchange::Exchange;
 use super::integrate::{add_trace, set, with_role};
 use super::program::Integration;
-use super::rejection::GatewayRejection;
+use super::rejection::{GatewayRejection, server_error};
 use super::routes::Route;
 use super::{compression, event};
 
@@ -40,9 +40,8 @@ pub(super) async fn mapped_response(
 ) -> Result<Response<Bytes>, GatewayRejection> {
     let (sent, overrides) = request(exchange, route, integration)?;
     if integration.kind == "MOCK" {
-        let received = EndpointResponse::mock(&sent.body).ok_or_else(|| {
-            GatewayRejection::configuration_error(500, "the mock has no statusCode")
-        })?;
+        let received = EndpointResponse::mock(&sent.body)
+            .ok_or_else(|| server_error("the mock has no statusCode"))?;
         return respond(exchange, route, integration, &overrides, &received);
     }
     exchange.log_request(&sent.uri, &sent.headers, &sent.body);
@@ -51,10 +50,7 @@ pub(super) async fn mapped_response(
         "AWS" => service(exchange, route, integration, sent).await?,
         "HTTP" | PROXY => server(exchange, sent).await?,
         _ => {
-            return Err(GatewayRejection::configuration_error(
-                500,
-                "the integration's type is unknown",
-            ));
+            return Err(server_error("the integration's type is unknown"));
         }
     };
     exchange.log_response(received.status, &received.headers, &received.body);
@@ -81,15 +77,13 @@ async fn service(
     integration: &Integration,
     sent: EndpointRequest,
 ) -> Result<EndpointResponse, GatewayRejection> {
-    let broken =
-        |_: CallError| GatewayRejection::configuration_error(500, "the role cannot be assumed");
+    let broken = |_: CallError| server_error("the role cannot be assumed");
     let role = integration.credentials.as_deref();
     let cx = role.map(|role| with_role(exchange, role)).transpose();
     let cx = cx.map_err(broken)?;
     let source = exchange.arn_of(exchange.method(), &route.resource.path);
     let received = call_aws(exchange.cx, cx.as_ref(), &source, &sent).await;
-    received
-        .ok_or_else(|| GatewayRejection::configuration_error(500, "the service cannot be called"))
+    received.ok_or_else(|| server_error("the service cannot be called"))
 }
 
 /// Sends a request to a web server.
@@ -102,7 +96,7 @@ async fn server(
     request.map_err(|failure| match failure.status {
         // Status 500 means that the URL is invalid ("Invalid endpoint address"), which is a
         // configuration error.
-        500 => GatewayRejection::configuration_error(500, "the integration's URL is invalid"),
+        500 => server_error("the integration's URL is invalid"),
         _ => GatewayRejection::unreachable(),
     })
 }
@@ -111,8 +105,8 @@ async fn server(
 // Harmless: a header that cannot be remapped must not reach the client.
 fn proxy_response(received: EndpointResponse) -> Result<Response<Bytes>, GatewayRejection> {
     let mut response = Response::new(received.body);
-    let status = StatusCode::from_u16(received.status)
-        .map_err(|_| GatewayRejection::configuration_error(500, "the status is invalid"))?;
+    let status =
+        StatusCode::from_u16(received.status).map_err(|_| server_error("the status is invalid"))?;
     *response.status_mut() = status;
     for (name, value) in &received.headers {
         let is_dropped = [TRANSFER_ENCODING, VIA].contains(name)
@@ -147,7 +141,7 @@ fn render(
         context: &context,
         stage_variables: &exchange.variables,
     });
-    rendered.map_err(|_| GatewayRejection::configuration_error(500, "a template failed"))
+    rendered.map_err(|_| server_error("a template failed"))
 }
 
 /// Returns the template for a request, or `None` if the body is forwarded unchanged.
@@ -163,7 +157,7 @@ fn template<'a>(
         Some(template) => template
             .as_ref()
             .map(Some)
-            .ok_or_else(|| GatewayRejection::configuration_error(500, "a template is invalid")),
+            .ok_or_else(|| server_error("a template is invalid")),
         None if needs_template(&integration.passthrough, templates) => {
             Err(GatewayRejection::unsupported_type())
         }
@@ -183,9 +177,7 @@ fn convert_body(
         (true, _) => body.clone(),
         (false, Some("CONVERT_TO_BINARY")) => STANDARD
             .decode(body)
-            .map_err(|_| {
-                GatewayRejection::configuration_error(500, "the body is not valid base64")
-            })?
+            .map_err(|_| server_error("the body is not valid base64"))?
             .into(),
         (false, _) => text(body),
     })
@@ -218,9 +210,8 @@ fn body(
     let Some(template) = template else {
         return Ok((body, Overrides::default()));
     };
-    let text = std::str::from_utf8(&body).map_err(|_| {
-        GatewayRejection::configuration_error(500, "a template needs a body in UTF-8")
-    })?;
+    let text =
+        std::str::from_utf8(&body).map_err(|_| server_error("a template needs a body in UTF-8"))?;
     let rendered = render(exchange, route, template, text, None)?;
     Ok((rendered.text.into(), rendered.overrides))
 }
@@ -248,9 +239,9 @@ fn request(
     );
     let mut path = Map::new();
     for mapping in &integration.parameters {
-        let values = mapping.values(&mapping_input).map_err(|_| {
-            GatewayRejection::configuration_error(500, "a parameter mapping failed")
-        })?;
+        let values = mapping
+            .values(&mapping_input)
+            .map_err(|_| server_error("a parameter mapping failed"))?;
         let named = values
             .iter()
             .map(|value| (mapping.name.clone(), value.clone()));
@@ -277,9 +268,7 @@ fn request(
         headers.entry(CONTENT_TYPE).or_insert(kind.clone());
     }
     let uri = expand_stage_variables(&integration.uri, &exchange.variables);
-    let mut uri = uri.map_err(|_| {
-        GatewayRejection::configuration_error(500, "the URI's stage variables are invalid")
-    })?;
+    let mut uri = uri.map_err(|_| server_error("the URI's stage variables are invalid"))?;
     for (name, value) in &path {
         uri = uri.replace(&format!("{{{name}}}"), value.as_str().unwrap_or_default());
     }
@@ -324,10 +313,7 @@ fn respond(
     let Ok(Some(mapped)) =
         select_response(&integration.responses, |one| one.pattern.as_ref(), selector)
     else {
-        return Err(GatewayRejection::configuration_error(
-            500,
-            "no integration response matches",
-        ));
+        return Err(server_error("no integration response matches"));
     };
     let accept = exchange.header(&ACCEPT);
     let types = &exchange.program.binary;
@@ -356,10 +342,9 @@ fn respond(
     if let Some((kind, template)) = found {
         let template = template
             .as_ref()
-            .ok_or_else(|| GatewayRejection::configuration_error(500, "a template is invalid"))?;
-        let text = std::str::from_utf8(&body).map_err(|_| {
-            GatewayRejection::configuration_error(500, "a template needs a body in UTF-8")
-        })?;
+            .ok_or_else(|| server_error("a template is invalid"))?;
+        let text = std::str::from_utf8(&body)
+            .map_err(|_| server_error("a template needs a body in UTF-8"))?;
         let rendered = render(exchange, route, template, text, Some(&overrides))?;
         body = rendered.text.into();
         overrides = Cow::Owned(rendered.overrides);
@@ -381,9 +366,9 @@ fn respond(
         .iter()
         .filter(|mapping| mapping.location == ParameterLocation::Header)
     {
-        let values = mapping.values(&mapping_input).map_err(|_| {
-            GatewayRejection::configuration_error(500, "a parameter mapping failed")
-        })?;
+        let values = mapping
+            .values(&mapping_input)
+            .map_err(|_| server_error("a parameter mapping failed"))?;
         if !values.is_empty() {
             set(&mut headers, mapping, values);
         }
@@ -398,8 +383,8 @@ fn respond(
         .status()
         .filter(|status| (200..600).contains(status));
     let status = status.unwrap_or(mapped.status);
-    *response.status_mut() = StatusCode::from_u16(status)
-        .map_err(|_| GatewayRejection::configuration_error(500, "the status is invalid"))?;
+    *response.status_mut() =
+        StatusCode::from_u16(status).map_err(|_| server_error("the status is invalid"))?;
     *response.headers_mut() = headers;
     Ok(response)
 }

@@ -27,6 +27,11 @@ pub(super) struct GatewayRejection {
     cause: Option<ApplicationFailure>,
 }
 
+/// Returns the rejection with the status 500. Only the log shows the cause.
+pub(super) fn server_error(cause: &'static str) -> GatewayRejection {
+    GatewayRejection::configuration_error(500, cause)
+}
+
 impl GatewayRejection {
     const fn new(kind: &'static str, error: &'static str) -> Self {
         Self {
@@ -170,8 +175,7 @@ impl GatewayRejection {
         let (code, cause, (content_type, body)) = match self.body(templates, &context) {
             Some(body) => (code, self.cause, body),
             None => {
-                let failed =
-                    Self::configuration_error(500, "the gateway response's template failed");
+                let failed = server_error("the gateway response's template failed");
                 (None, failed.cause, failed.default_body())
             }
         };

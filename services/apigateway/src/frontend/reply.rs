@@ -10,7 +10,7 @@ use hearth_aws_protocol::proxy::reply::ProxyResponse;
 use http::Response;
 use serde_json::{Map, Value};
 
-use super::rejection::GatewayRejection;
+use super::rejection::{GatewayRejection, server_error};
 
 /// Whether a REST API accepts a member of a function's output. HTTP APIs are more lenient.
 fn is_valid_member(name: &str, value: &Value) -> bool {
@@ -48,9 +48,7 @@ pub(super) fn response(
     if takes_binary && is_base64 {
         let decoded = STANDARD.decode(&reply.body);
         reply.body = decoded
-            .map_err(|_| {
-                GatewayRejection::configuration_error(500, "the body is not valid base64")
-            })?
+            .map_err(|_| server_error("the body is not valid base64"))?
             .into();
     }
     Ok(reply.into())
