@@ -5,9 +5,11 @@
 //! the depth to 128.
 
 use serde::Deserialize;
-use serde::de::Error as _;
+use serde::de::{DeserializeOwned, Error as _};
+use serde_json::value::RawValue;
 use serde_json::{Error, Value};
 
+use crate::json_text::{has_reserved_name, with_substitutes};
 use crate::memory_limit;
 
 /// Bytes of an object's first B-tree node, which has room for `NODE_MEMBERS` members.
@@ -32,7 +34,7 @@ const UNSCANNED_MAX_BYTES: usize = 64 << 10;
 /// 256 KiB needs 34 MiB.
 const ACCEPTED_BYTES: usize = 28 << 20;
 /// The number of nesting levels that the scan tracks. serde_json builds no deeper values.
-const LEVELS_MAX: usize = 128;
+pub(crate) const LEVELS_MAX: usize = 128;
 
 /// Parses a document like `serde_json::from_slice`.
 ///
@@ -56,11 +58,20 @@ pub fn from_str<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, Error> {
 /// limit is higher than that of [`from_slice`], so it reads all that `from_slice` reads, even inside
 /// an envelope. It also reads any text of up to 256 KiB, however dense.
 ///
+/// Valid JSON that serde_json rejects is read with substitutes. A lone surrogate is U+FFFD, a number
+/// out of range is 1e308 with its sign, level 127 is empty, and U+FFFD is appended to the name that
+/// serde_json reserves. So deliver the text, not the result.
+///
 /// # Errors
 /// As [`from_slice`].
-pub fn from_accepted<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Error> {
-    check(text, ACCEPTED_BYTES)?;
-    serde_json::from_slice(text)
+pub fn from_accepted<T: DeserializeOwned>(text: &[u8]) -> Result<T, Error> {
+    from_valid(serde_json::from_slice(text)?, ACCEPTED_BYTES)
+}
+
+fn from_valid<T: DeserializeOwned>(json: &RawValue, extra_bytes: usize) -> Result<T, Error> {
+    let text = with_substitutes(json.get().as_bytes());
+    check(&text, extra_bytes)?;
+    serde_json::from_slice(&text)
 }
 
 /// Whether a text is JSON, whatever its size and depth. This tells a text that exceeds a parser's
@@ -70,19 +81,22 @@ pub fn is_well_formed(text: &str) -> bool {
     serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
 }
 
-/// Parses the document at the start of a text, and ignores the rest.
+/// Parses the document at the start of a text, and ignores the rest. It uses the substitutes of
+/// [`from_accepted`].
 #[must_use]
 // Harmless: `None` is the result for a text that starts with no acceptable document.
 pub fn from_prefix(text: &str) -> Option<Value> {
-    check(text.as_bytes(), 0).ok()?;
-    let mut documents = serde_json::Deserializer::from_str(text).into_iter();
-    documents.next()?.ok()
+    let mut documents = serde_json::Deserializer::from_str(text).into_iter::<&RawValue>();
+    from_valid(documents.next()?.ok()?, 0).ok()
 }
 
 fn check(text: &[u8], extra_bytes: usize) -> Result<(), Error> {
     let limit = memory_limit(text.len()).saturating_add(extra_bytes);
     if text.len() > UNSCANNED_MAX_BYTES && scan(text, limit) > limit {
         Err(Error::custom("the document has too many values"))
+    } else if has_reserved_name(text) {
+        // The member's string would be parsed without the limits of memory and depth.
+        Err(Error::custom("the name of a member is reserved"))
     } else {
         Ok(())
     }
@@ -143,7 +157,7 @@ fn scan(text: &[u8], limit: usize) -> usize {
 }
 
 /// Returns the number of bytes before the closing quotation mark, or all bytes if there is none.
-fn string_length(text: &[u8]) -> usize {
+pub(crate) fn string_length(text: &[u8]) -> usize {
     let mut at = 0;
     while let Some(found) = text
         .get(at..)
@@ -228,6 +242,31 @@ mod tests {
         let text = list(&item, (1 << 20) / item.len());
         assert!(from_accepted::<Value>(text.as_bytes()).is_err());
         assert!(is_well_formed(&text));
+    }
+
+    #[test]
+    fn valid_json_that_serde_json_rejects_is_read_with_substitutes() {
+        let nested = |levels: usize| "[".repeat(levels) + &"]".repeat(levels);
+        let (deep, deepest) = (nested(100_000), nested(127));
+        for (text, expected) in [
+            (
+                r#"{"\udc00": "\ud83d\ud83d\ude00 \\ud83d \uD83D"}"#,
+                r#"{"\ufffd": "\ufffd\ud83d\ude00 \\ud83d \ufffd"}"#,
+            ),
+            ("[1e400, -1E+400, 1.5, true]", "[1e308, -1e308, 1.5, true]"),
+            (
+                r#"{"\u0024serde_json::private::RawValue" : "1"}"#,
+                r#"{"$serde_json::private::RawValue\ufffd": "1"}"#,
+            ),
+            (deep.as_str(), deepest.as_str()),
+        ] {
+            assert!(from_str::<Value>(text).is_err(), "{text:.60}");
+            let expected: Value = from_str(expected).unwrap();
+            assert_eq!(from_accepted::<Value>(text.as_bytes()).unwrap(), expected);
+            assert_eq!(from_prefix(&format!("{text} rest")), Some(expected));
+        }
+        assert!(from_str::<Value>(r#"["$serde_json::private::RawValue"]"#).is_ok());
+        assert!(from_accepted::<Value>(deep.replace("[]", "[x]").as_bytes()).is_err());
     }
 
     #[test]

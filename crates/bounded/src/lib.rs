@@ -13,6 +13,7 @@
 pub mod cache;
 pub mod java;
 pub mod json;
+mod json_text;
 pub mod regex;
 pub mod schema;
 pub mod wildcard;

@@ -89,7 +89,7 @@ impl FilterPolicy {
     /// Whether a message matches. `attributes` is built by [`object`].
     ///
     /// # Errors
-    /// The message is too large or too deeply nested to compare.
+    /// The message has too many values to compare.
     pub(crate) fn accepts(&self, text: &str, attributes: &Value) -> Result<bool, LimitExceeded> {
         let Some(pattern) = &self.pattern else {
             return Ok(false);
@@ -239,6 +239,8 @@ mod tests {
     fn a_body_that_cannot_be_parsed_is_not_reported_as_no_match() {
         let filter = FilterPolicy::parse(r#"{"id":[7]}"#, true).unwrap();
         let body = format!(r#"{{"id":7,"a":{}{}}}"#, "[".repeat(200), "]".repeat(200));
+        assert_eq!(filter.accepts(&body, &Value::Null), Ok(true));
+        let body = format!(r#"{{"id":7,"a":[{}0]}}"#, r#"{"":0},"#.repeat(100_000));
         assert_eq!(filter.accepts(&body, &Value::Null), Err(LimitExceeded));
     }
 }

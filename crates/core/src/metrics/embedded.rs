@@ -59,7 +59,7 @@ pub fn is_name(text: &str, max: usize) -> bool {
 // Harmless: the line is stored as a log event, and AWS also extracts no metrics from it.
 pub fn read(line: &[u8]) -> Vec<Point> {
     let document = document(line).unwrap_or_default();
-    let Ok(members) = crate::json::from_slice::<Map<String, Value>>(document) else {
+    let Ok(members) = crate::json::from_accepted::<Map<String, Value>>(document) else {
         return Vec::new();
     };
     let metadata = members.get("_aws").cloned().unwrap_or_default();

@@ -143,15 +143,15 @@ pub enum Payload {
     Json(Value),
     /// Anything that is not JSON.
     Text,
-    /// A JSON document with too many values or levels to parse.
+    /// A JSON document with too many values to parse.
     TooComplex,
 }
 
 impl Payload {
-    /// Parses a payload within the limits for untrusted input.
+    /// Parses a payload that a source has accepted.
     // Harmless: the variant tells the caller why the payload was not parsed.
     pub fn parse(bytes: &[u8]) -> Self {
-        match hearth_core::json::from_slice(bytes) {
+        match hearth_core::json::from_accepted(bytes) {
             Ok(value) => Self::Json(value),
             Err(_) if serde_json::from_slice::<&RawValue>(bytes).is_ok() => Self::TooComplex,
             Err(_) => Self::Text,
@@ -233,8 +233,9 @@ mod tests {
     #[test]
     fn json_beyond_the_limits_is_not_text() {
         let deep = "[".repeat(200) + &"]".repeat(200);
-        assert_eq!(Payload::parse(dense().as_bytes()), Payload::TooComplex);
-        assert_eq!(Payload::parse(deep.as_bytes()), Payload::TooComplex);
+        let densest = format!("[{0},{0}]", dense());
+        assert_eq!(Payload::parse(densest.as_bytes()), Payload::TooComplex);
+        assert!(matches!(Payload::parse(deep.as_bytes()), Payload::Json(_)));
         assert_eq!(Payload::parse(b"[1"), Payload::Text);
     }
 

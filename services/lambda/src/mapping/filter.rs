@@ -104,9 +104,13 @@ mod tests {
             Filters::from_fields(&members)
         };
         assert!(filters(r#"{"a":3}"#).accept(&json!({"a": 3}), None));
-        let dense = format!(r#"{{"n":1,"l":[{}]}}"#, vec![r#"{"":0}"#; 50_000].join(","));
+        let dense = format!(
+            r#"{{"n":1,"l":[{}]}}"#,
+            vec![r#"{"":0}"#; 100_000].join(",")
+        );
         let (filters, event) = (filters(r#"{"data":{"n":[1]}}"#), json!({"data": ""}));
         assert!(filters.accept_payload(&event, "data", dense.as_bytes()));
         assert!(!filters.accept_payload(&event, "data", b"text"));
+        assert!(!filters.accept_payload(&event, "data", br#"{"n":2,"s":"\ud83d"}"#));
     }
 }

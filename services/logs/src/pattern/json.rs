@@ -2,6 +2,7 @@
 //! that is not JSON matches no such pattern.
 
 use serde_json::Value;
+use tracing::warn;
 
 use super::PatternError;
 use super::expression::Expression;
@@ -47,11 +48,7 @@ impl JsonPattern {
         if !line.trim_start().starts_with(['{', '[']) {
             return false;
         }
-        // Harmless: a line that is not JSON does not match.
-        let Ok(root) = hearth_core::json::from_accepted::<Value>(line.as_bytes()) else {
-            return false;
-        };
-        self.0.holds(&|condition| condition.holds(&root))
+        parse_line(line).is_some_and(|root| self.0.holds(&|condition| condition.holds(&root)))
     }
 
     /// Returns the selectors of all conditions.
@@ -64,13 +61,22 @@ impl JsonPattern {
 
     /// Returns the values that the selectors pick, as strings.
     pub(super) fn extract(line: &str, references: &[&str]) -> Vec<Option<String>> {
-        // Harmless: a line that is not JSON has no values.
-        let root: Value = hearth_core::json::from_accepted(line.as_bytes()).unwrap_or(Value::Null);
+        let root = parse_line(line).unwrap_or(Value::Null);
         let selected = references
             .iter()
             .map(|text| Selector::read(text)?.text(&root));
         selected.collect()
     }
+}
+
+/// Parses a line. `None`: it is not JSON, or has too many values, which is logged.
+fn parse_line(line: &str) -> Option<Value> {
+    let parsed = hearth_core::json::from_accepted(line.as_bytes());
+    if parsed.is_err() && hearth_core::json::is_well_formed(line) {
+        warn!("a log event has too many values for JSON filters");
+    }
+    // Harmless: a line that is not JSON matches no pattern, and the other case is logged above.
+    parsed.ok()
 }
 
 impl JsonCondition {
