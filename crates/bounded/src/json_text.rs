@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use memchr::memmem;
 
-use crate::json::{LEVELS_MAX, string_length};
+use crate::json::{LEVELS_MAX, from_accepted, string_length};
 
 /// The name of a member whose string serde_json parses as a further document, with a new limit of
 /// depth.
@@ -130,4 +130,68 @@ fn code_unit(text: &[u8]) -> Option<u32> {
     digits.try_fold(0_u32, |unit, digit| {
         Some(unit * 16 + char::from(*digit).to_digit(16)?)
     })
+}
+
+/// Returns the positions of the values at a path in valid JSON, in one pass over the text. A step
+/// is a name, an index, or `*` for all entries. A path of more than 128 steps selects nothing.
+#[must_use]
+pub fn select(json: &str, steps: &[&str]) -> Vec<Range<usize>> {
+    let (text, mut found) = (json.as_bytes(), Vec::new());
+    let mut tokens = Tokens { text, at: 0 };
+    if let Some(root) = tokens.next().filter(|_| steps.len() <= LEVELS_MAX) {
+        select_in(&mut tokens, root.start, steps, &mut found);
+    }
+    found
+}
+
+/// Reads the rest of the value whose first token is at `start`.
+fn select_in(tokens: &mut Tokens<'_>, start: usize, steps: &[&str], found: &mut Vec<Range<usize>>) {
+    let text = tokens.text;
+    let Some((step, rest)) = steps.split_first() else {
+        found.push(start..tokens.skip_value(start));
+        return;
+    };
+    let (mut index, selected_index) = (0_usize, step.parse::<usize>());
+    while matches!(text[start], b'{' | b'[')
+        && let Some(mut token) = tokens.next()
+        && !matches!(text[token.start], b'}' | b']')
+    {
+        let is_selected = if text[start] == b'{' {
+            let Some(value) = tokens.next() else { return };
+            is_name(text, &std::mem::replace(&mut token, value), step)
+        } else {
+            selected_index == Ok(index)
+        };
+        if is_selected || *step == "*" {
+            select_in(tokens, token.start, rest, found);
+        } else {
+            tokens.skip_value(token.start);
+        }
+        index += 1;
+    }
+}
+
+/// Returns the content of a JSON string, and any other JSON as it is.
+#[must_use]
+pub fn unquote(json: &str) -> String {
+    match json
+        .starts_with('"')
+        .then(|| from_accepted(json.as_bytes()))
+    {
+        Some(Ok(content)) => content,
+        _ => json.to_owned(),
+    }
+}
+
+/// Removes the white space between the tokens of valid JSON.
+#[must_use]
+pub fn compact(json: &str) -> String {
+    let (mut is_string, mut is_escaped) = (false, false);
+    let mut json = json.to_owned();
+    json.retain(|character| {
+        is_string ^= character == '"' && !is_escaped;
+        is_escaped = character == '\\' && !is_escaped;
+        is_string || !character.is_ascii_whitespace()
+    });
+    json
 }

@@ -60,7 +60,7 @@ impl Event {
         }
     }
 
-    /// Returns the event as JSON text, and as the value that patterns and paths read.
+    /// Returns the event as JSON text, and as the value that patterns read.
     ///
     /// # Errors
     /// The event exceeds the limits of the parser. A bus calls this before it accepts an event.
@@ -94,15 +94,7 @@ pub(crate) fn unix_ms(time: &str) -> Option<u64> {
 pub(crate) fn detail(text: &str) -> Option<Box<RawValue>> {
     let fields: serde_json::Map<String, Value> = hearth_core::json::from_str(text).ok()?;
     drop(fields);
-    let (mut compact, mut is_text, mut is_escaped) = (String::new(), false, false);
-    for character in text.chars() {
-        if is_text || !character.is_ascii_whitespace() {
-            compact.push(character);
-        }
-        is_text ^= character == '"' && !is_escaped;
-        is_escaped = is_text && character == '\\' && !is_escaped;
-    }
-    RawValue::from_string(compact).ok()
+    RawValue::from_string(hearth_core::json::compact(text)).ok()
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! Delivery of events over HTTP, to API destinations and API Gateway APIs. Source:
 //! <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-api-destinations.html>.
 
+use std::collections::BTreeMap;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -8,7 +10,8 @@ use hearth_core::Arn;
 use hearth_kit::{CallError, Context};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
 use http::{Request, Response};
-use serde_json::{Value, json};
+use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
 
 use crate::connections::{self, ConnectionCredentials, HttpParam};
 use crate::documents::{Connection, Destination};
@@ -18,7 +21,7 @@ use crate::tokens::{self, Token};
 
 impl HttpParameters {
     /// Returns the parameters with their JSON paths replaced by values from the event.
-    pub fn resolve_paths(&self, event: &Value) -> Self {
+    pub fn resolve_paths(&self, event: &str) -> Self {
         let resolve = |text: &String| {
             if text.starts_with("$.") {
                 paths::text(event, text).unwrap_or_default()
@@ -26,7 +29,7 @@ impl HttpParameters {
                 text.clone()
             }
         };
-        let all = |map: &std::collections::BTreeMap<String, String>| {
+        let all = |map: &BTreeMap<String, String>| {
             let all = map
                 .iter()
                 .map(|(name, value)| (name.clone(), resolve(value)));
@@ -262,14 +265,16 @@ fn pairs(parameters: Option<Vec<HttpParam>>) -> Vec<(String, String)> {
 /// Adds fields to an input that is an object.
 fn with_fields(input: &str, fields: Vec<(String, String)>) -> String {
     // Harmless: any other input is sent unchanged, because it cannot have fields.
-    let Ok(Value::Object(mut all)) = hearth_core::json::from_accepted(input.as_bytes()) else {
+    let Ok(mut all) = serde_json::from_str::<BTreeMap<String, Box<RawValue>>>(input) else {
         return input.to_owned();
     };
     if fields.is_empty() {
         return input.to_owned();
     }
-    all.extend(fields.into_iter().map(|(name, value)| (name, json!(value))));
-    Value::Object(all).to_string()
+    for (name, value) in fields {
+        all.insert(name, to_raw_value(&value).expect("a string is JSON"));
+    }
+    serde_json::to_string(&all).expect("all keys of this JSON are strings")
 }
 
 /// Checks the status of a response. "EventBridge retries requests with the status codes 401, 407,

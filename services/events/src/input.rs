@@ -34,11 +34,10 @@ pub(crate) fn input(
         return Some(constant.clone());
     }
     if let Some(path) = &target.input_path {
-        let part = paths::find(event, path).unwrap_or_default();
-        return Some(part.to_string());
+        return Some(paths::find(text, path).unwrap_or_else(|| "null".to_owned()));
     }
     match &target.input_transformer {
-        Some(transformer) => transform(transformer, event, matched_rule),
+        Some(transformer) => transform(transformer, event, text, matched_rule),
         None => Some(text.to_owned()),
     }
 }
@@ -46,18 +45,20 @@ pub(crate) fn input(
 fn transform(
     transformer: &InputTransformer,
     event: &Value,
+    text: &str,
     matched_rule: MatchedRule<'_>,
 ) -> Option<String> {
     let empty = BTreeMap::new();
     let paths = transformer.input_paths_map.as_ref().unwrap_or(&empty);
+    let string = |text: &str| Some(json!(text).to_string());
     let find = |name: &str| match name {
-        "aws.events.rule-arn" => Some(matched_rule.rule_arn.into()),
-        "aws.events.rule-name" => Some(matched_rule.rule_name.into()),
-        "aws.events.event.ingestion-time" => Some(matched_rule.at.into()),
-        "aws.events.event.json" => Some(event.clone()),
-        "aws.events.event" => Some(without_detail(event, matched_rule.at)),
+        "aws.events.rule-arn" => string(matched_rule.rule_arn),
+        "aws.events.rule-name" => string(matched_rule.rule_name),
+        "aws.events.event.ingestion-time" => string(matched_rule.at),
+        "aws.events.event.json" => Some(text.to_owned()),
+        "aws.events.event" => Some(without_detail(event, matched_rule.at).to_string()),
         // A variable for a missing field is an empty string.
-        name => Some(paths::find(event, paths.get(name)?).unwrap_or_else(|| "".into())),
+        name => paths::find(text, paths.get(name)?).or_else(|| string("")),
     };
     fill(&transformer.input_template, find)
 }
@@ -71,9 +72,9 @@ fn without_detail(event: &Value, at: &str) -> Value {
     })
 }
 
-/// Substitutes values into a template. `find` returns the value of a variable. `None`: the result
+/// Substitutes values into a template. `find` returns the JSON of a variable. `None`: the result
 /// is not JSON or is too large.
-pub fn fill(template: &str, find: impl Fn(&str) -> Option<Value>) -> Option<String> {
+pub fn fill(template: &str, find: impl Fn(&str) -> Option<String>) -> Option<String> {
     let is_object = template.trim_start().starts_with(['{', '[']);
     let (mut filled, mut rest, mut is_text) = (String::new(), template, false);
     // Each variable is looked up once, because a path may have to visit the whole event.
@@ -83,7 +84,7 @@ pub fn fill(template: &str, find: impl Fn(&str) -> Option<Value>) -> Option<Stri
         if let Some((name, after)) = named
             && let Some(value) = shown
                 .entry((name, is_text))
-                .or_insert_with(|| Some(format_value(&find(name)?, is_text, is_object)))
+                .or_insert_with(|| Some(format_value(find(name)?, is_text, is_object)))
         {
             filled.push_str(value);
             if filled.len() > FILLED_MAX {
@@ -106,14 +107,18 @@ pub fn fill(template: &str, find: impl Fn(&str) -> Option<Value>) -> Option<Stri
 }
 
 /// Formats a value for a template. Inside a string, it has no quotation marks.
-fn format_value(value: &Value, is_text: bool, is_object: bool) -> String {
-    let json = value.to_string();
-    match value {
+fn format_value(json: String, is_text: bool, is_object: bool) -> String {
+    match json.as_bytes() {
         _ if !is_text => json,
-        Value::String(_) => json[1..json.len() - 1].to_owned(),
+        [b'"', .., b'"'] if is_object => json[1..json.len() - 1].to_owned(),
+        // People read a text template's output, so it has only the escapes that JSON requires.
+        [b'"', ..] => {
+            let json = Value::from(hearth_core::json::unquote(&json)).to_string();
+            json[1..json.len() - 1].to_owned()
+        }
         // In a template that is a JSON object, AWS keeps the quotation marks of an object or array
         // even inside a string. That makes the result invalid JSON.
-        Value::Object(_) | Value::Array(_) if is_object => json,
+        [b'{' | b'[', ..] if is_object => json,
         _ => json.replace('"', ""),
     }
 }
@@ -174,7 +179,7 @@ mod tests {
 
     #[test]
     fn a_template_does_not_multiply_an_event_without_a_limit() {
-        let value = |_: &str| Some("a".repeat(1_000).into());
+        let value = |_: &str| Some("1".repeat(1_000));
         for (variables, is_filled) in [(1_000, true), (2_000, false)] {
             let filled = fill(&"<a>".repeat(variables), value);
             assert_eq!(filled.is_some(), is_filled, "{variables}");
@@ -183,8 +188,8 @@ mod tests {
 
     #[test]
     fn a_target_gets_a_part_a_constant_or_all() {
-        let event = json!({"detail": {"a": [{"b": "x"}, {"b": "y"}]}});
-        let text = event.to_string();
+        let text = r#"{"detail":{"n":{"z":123456789012345678901234567890,"a":1.10},"\u0061":[{"b":"x"},{"b":"y"}]}}"#;
+        let event: Value = serde_json::from_str(text).unwrap();
         let path = |path: &str| Target {
             input_path: Some(path.to_owned()),
             ..Target::default()
@@ -197,11 +202,17 @@ mod tests {
             (path("$.detail.a[0].b"), r#""x""#),
             (path("$.detail['a'][*].b"), r#"["x","y"]"#),
             (path("$.missing"), "null"),
-            (path("$"), &*text),
+            (
+                path("$.detail.n.*"),
+                "[123456789012345678901234567890,1.10]",
+            ),
+            (path("$.detail.a[1]"), r#"{"b":"y"}"#),
+            (path("$.detail.n.z.deeper"), "null"),
+            (path("$"), text),
             (constant, "{}"),
-            (Target::default(), &*text),
+            (Target::default(), text),
         ] {
-            let found = input(&target, &event, &text, MATCHED_RULE);
+            let found = input(&target, &event, text, MATCHED_RULE);
             assert_eq!(found.as_deref(), Some(expected), "{target:?}");
         }
     }

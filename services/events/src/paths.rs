@@ -1,12 +1,12 @@
 //! JSON paths such as `$.detail.items[0]['name']`. `[*]` stands for all elements.
 
-use serde_json::Value;
+use hearth_core::json;
 
-/// Returns the value at a path. `None`: the path is invalid, or the event has no such field.
-pub fn find(event: &Value, path: &str) -> Option<Value> {
+/// Returns the JSON at a path, as it is written in the event. `None`: the path is invalid, or the
+/// event has no such field.
+pub fn find(event: &str, path: &str) -> Option<String> {
     let mut rest = path.strip_prefix('$')?;
-    let mut found = vec![event];
-    let mut is_many = false;
+    let mut steps = Vec::new();
     while !rest.is_empty() {
         let (step, after) = match rest.strip_prefix('.') {
             Some(named) => {
@@ -20,39 +20,18 @@ pub fn find(event: &Value, path: &str) -> Option<Value> {
             }
         };
         rest = after;
-        is_many |= step == "*";
-        found = found
-            .into_iter()
-            .flat_map(|value| at(value, step))
-            .collect();
+        steps.push(step);
     }
-    if is_many {
-        Some(found.into_iter().cloned().collect())
+    let mut found = json::select(event, &steps).into_iter().map(|at| &event[at]);
+    if steps.contains(&"*") {
+        Some(format!("[{}]", found.collect::<Vec<_>>().join(",")))
     } else {
-        found.first().map(|value| (*value).clone())
+        // Of members with the same name, patterns also read the last.
+        found.next_back().map(str::to_owned)
     }
 }
 
 /// Returns the value at a path as a string.
-pub(crate) fn text(event: &Value, path: &str) -> Option<String> {
-    match find(event, path)? {
-        Value::String(text) => Some(text),
-        value => Some(value.to_string()),
-    }
-}
-
-fn at<'a>(value: &'a Value, step: &str) -> Vec<&'a Value> {
-    match value {
-        Value::Object(fields) if step == "*" => fields.values().collect(),
-        Value::Array(values) if step == "*" => values.iter().collect(),
-        Value::Object(fields) => fields.get(step).into_iter().collect(),
-        Value::Array(values) => {
-            let position: Option<usize> = step.parse().ok();
-            position
-                .and_then(|position| values.get(position))
-                .into_iter()
-                .collect()
-        }
-        _ => Vec::new(),
-    }
+pub(crate) fn text(event: &str, path: &str) -> Option<String> {
+    find(event, path).as_deref().map(json::unquote)
 }

@@ -131,9 +131,9 @@ impl PublishedEvent<'_> {
                 http_parameters: target
                     .http_parameters
                     .as_ref()
-                    .map(|some| some.resolve_paths(self.event)),
+                    .map(|some| some.resolve_paths(self.text)),
                 kinesis_parameters: deliver::is_stream(target)
-                    .then(|| partition(target, self.event)),
+                    .then(|| partition(target, self.text)),
                 input: None,
                 input_path: None,
                 input_transformer: None,
@@ -148,10 +148,10 @@ impl PublishedEvent<'_> {
 
 /// Returns a Kinesis target's parameters, with the JSON path of the partition key replaced by the
 /// value that it selects in the event.
-fn partition(target: &Target, event: &Value) -> KinesisParameters {
+fn partition(target: &Target, event: &str) -> KinesisParameters {
     let path = target.kinesis_parameters.as_ref();
     let key = path.and_then(|path| paths::text(event, &path.partition_key_path));
-    let id = || event["id"].as_str().map(str::to_owned);
+    let id = || paths::text(event, "$.id");
     KinesisParameters {
         partition_key_path: key.or_else(id).unwrap_or_default(),
     }

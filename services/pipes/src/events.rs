@@ -2,6 +2,7 @@
 //! members of a Kinesis record are at the top level. Source:
 //! <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-pipes-event-source.html>.
 
+use hearth_core::json::compact;
 use hearth_kit::CallError;
 use hearth_lambda::mapping::delivery::{RawObject, SourceBatch};
 use serde_json::Value;
@@ -65,18 +66,6 @@ pub(crate) fn enriched_events(response: &str) -> Result<Vec<String>, CallError> 
         return Err(invalid(&text));
     }
     Ok(items.iter().map(|item| item.get().to_owned()).collect())
-}
-
-/// Removes the white space between the tokens of valid JSON.
-fn compact(json: &str) -> String {
-    let (mut is_string, mut is_escaped) = (false, false);
-    let mut json = json.to_owned();
-    json.retain(|character| {
-        is_string ^= character == '"' && !is_escaped;
-        is_escaped = character == '\\' && !is_escaped;
-        is_string || !character.is_ascii_whitespace()
-    });
-    json
 }
 
 #[cfg(test)]

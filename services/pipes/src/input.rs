@@ -3,10 +3,10 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use hearth_core::json::{compact, is_well_formed, select, unquote};
 use hearth_events::{fill_template, find_path};
 use hearth_kit::CallError;
 use hearth_lambda::mapping::Pipe;
-use hearth_lambda::mapping::delivery::Payload;
 use serde_json::Value;
 
 use crate::documents::PipeSettings;
@@ -21,47 +21,28 @@ pub(crate) struct PipeVariables<'a> {
     pub(crate) at: String,
 }
 
-fn too_complex() -> CallError {
-    let text =
-        "The event has too many values or levels for a JSON path. Remove the path from the pipe.";
-    CallError::new("EventTooComplex", text, 400)
-}
-
-/// Parses one event, or its payload.
-fn parse(json: impl AsRef<[u8]>) -> Result<Value, CallError> {
-    hearth_core::json::from_accepted(json.as_ref()).map_err(|_| too_complex())
-}
-
 /// Returns an event with its encoded fields replaced by the JSON that they contain: "EventBridge
 /// transforms these fields into valid JSON so sub-values can be referenced directly."
-///
-/// # Errors
-/// A path in `usage`, which is a template or the JSON of parameters, leads into a field that cannot
-/// be parsed.
-pub(crate) fn decoded(event: &str, usage: &str) -> Result<Value, CallError> {
-    let mut event = parse(event)?;
+pub(crate) fn decoded(event: &str) -> String {
+    let mut event = event.to_owned();
     for (name, is_encoded) in [("body", false), ("data", true), ("value", true)] {
-        let Some(Value::String(text)) = event.get(name) else {
+        let field = select(&event, &[name]).pop();
+        let Some(field) = field.filter(|at| event[at.clone()].starts_with('"')) else {
             continue;
         };
-        let bytes = if is_encoded {
-            // An enrichment's event may have any text in these fields.
-            let Ok(bytes) = STANDARD.decode(text) else {
+        let mut text = unquote(&event[field.clone()]);
+        if is_encoded {
+            // Harmless: the field may have binary data, or any text from an enrichment.
+            let Ok(Ok(content)) = STANDARD.decode(&text).map(String::from_utf8) else {
                 continue;
             };
-            bytes
-        } else {
-            text.clone().into_bytes()
-        };
-        let is_used =
-            usage.contains(&format!("$.{name}")) || usage.contains("aws.pipes.event.json");
-        event[name] = match Payload::parse(&bytes) {
-            Payload::Json(json) => json,
-            Payload::TooComplex if is_used => parse(&bytes)?,
-            Payload::TooComplex | Payload::Text => continue,
-        };
+            text = content;
+        }
+        if is_well_formed(&text) {
+            event.replace_range(field, &compact(&text));
+        }
     }
-    Ok(event)
+    event
 }
 
 /// Returns the input for one event, as text. Without a template, it is the event itself.
@@ -74,33 +55,26 @@ pub(crate) fn input(
     variables: &PipeVariables<'_>,
 ) -> Result<String, CallError> {
     let Some(template) = template.filter(|template| !template.is_empty()) else {
-        return if event.starts_with('"') {
-            parse(event).map(|string| text(&string))
-        } else {
-            Ok(event.to_owned())
-        };
+        return Ok(unquote(event));
     };
-    let readable = decoded(event, template)?;
-    let original = template
-        .contains("<aws.pipes.event>")
-        .then(|| parse(event))
-        .transpose()?;
+    let readable = decoded(event);
     let PipeVariables {
         pipe, settings, at, ..
     } = variables;
+    let string = |text: &str| Value::from(text).to_string();
     let find = |name: &str| match name {
-        "aws.pipes.pipe-arn" => Some(pipe.arn.as_str().into()),
-        "aws.pipes.pipe-name" => Some(pipe.name().into()),
-        "aws.pipes.source-arn" => Some(settings.source.as_str().into()),
-        "aws.pipes.enrichment-arn" => Some(settings.enrichment.as_deref().into()),
-        "aws.pipes.target-arn" => Some(settings.target.as_str().into()),
-        "aws.pipes.event.ingestion-time" => Some(at.as_str().into()),
-        "aws.pipes.event" => original.clone(),
+        "aws.pipes.pipe-arn" => Some(string(&pipe.arn)),
+        "aws.pipes.pipe-name" => Some(string(pipe.name())),
+        "aws.pipes.source-arn" => Some(string(&settings.source)),
+        "aws.pipes.enrichment-arn" => Some(Value::from(settings.enrichment.as_deref()).to_string()),
+        "aws.pipes.target-arn" => Some(string(&settings.target)),
+        "aws.pipes.event.ingestion-time" => Some(string(at)),
+        "aws.pipes.event" => Some(event.to_owned()),
         "aws.pipes.event.json" => Some(readable.clone()),
         // A path to a field that the event lacks yields an empty string.
         path => path
             .starts_with('$')
-            .then(|| find_path(&readable, path).unwrap_or_else(|| "".into())),
+            .then(|| find_path(&readable, path).unwrap_or_else(|| string(""))),
     };
     fill_template(template, find).ok_or_else(|| {
         let text = "The input template does not produce valid JSON for this event.";
@@ -108,20 +82,12 @@ pub(crate) fn input(
     })
 }
 
-/// Returns a value as text. A string has no quotation marks.
-fn text(value: &Value) -> String {
-    match value {
-        Value::String(text) => text.clone(),
-        value => value.to_string(),
-    }
-}
-
 /// Resolves a setting for one event. A JSON path such as `$.body.key` yields that part of the
 /// event, and any other value is returned as it is.
-pub(crate) fn setting(setting: Option<&String>, event: &Value) -> Option<String> {
+pub(crate) fn setting(setting: Option<&String>, event: &str) -> Option<String> {
     let setting = setting?;
     if setting.starts_with("$.") {
-        find_path(event, setting).as_ref().map(text)
+        find_path(event, setting).as_deref().map(unquote)
     } else {
         Some(setting.clone())
     }

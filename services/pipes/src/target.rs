@@ -39,17 +39,6 @@ impl OutgoingEvent {
         }
         Ok(all)
     }
-
-    /// Returns the value to which the paths in `parameters` refer. Without a path, the event is not
-    /// parsed.
-    fn value_for(&self, parameters: &impl serde::Serialize) -> Result<Value, CallError> {
-        let usage = serde_json::to_string(parameters).map_err(invalid_parameters)?;
-        if usage.contains("\"$.") {
-            decoded(&self.event, &usage)
-        } else {
-            Ok(Value::Null)
-        }
-    }
 }
 
 fn invalid_parameters(error: serde_json::Error) -> CallError {
@@ -149,10 +138,7 @@ pub(crate) async fn request(
     let Arn {
         service, resource, ..
     } = Arn::parts(arn);
-    let parameters = match parameters {
-        Some(parameters) => Some(parameters.resolve_paths(&sent.value_for(&parameters)?)),
-        None => None,
-    };
+    let parameters = parameters.map(|parameters| parameters.resolve_paths(&decoded(&sent.event)));
     let response = match service {
         "execute-api" => {
             cx.permissions
@@ -207,7 +193,7 @@ pub(crate) async fn send(
         return to_function(cx, variables.settings, events).await;
     }
     let options = events.iter().map(|sent| options(kind, variables, sent));
-    let options = options.collect::<Result<Vec<_>, _>>()?;
+    let options: Vec<MessageOptions> = options.collect();
     let messages = events
         .iter()
         .zip(&options)
@@ -300,8 +286,8 @@ fn options(
     kind: TargetKind,
     variables: &PipeVariables<'_>,
     sent: &OutgoingEvent,
-) -> Result<MessageOptions, CallError> {
-    let event = sent.value_for(&variables.settings.target_parameters)?;
+) -> MessageOptions {
+    let event = decoded(&sent.event);
     let value = |parameter: Option<String>| setting(parameter.as_ref(), &event);
     let all = variables
         .settings
@@ -344,5 +330,5 @@ fn options(
         }
         TargetKind::Function | TargetKind::Topic | TargetKind::FirehoseStream => {}
     }
-    Ok(options)
+    options
 }

@@ -281,12 +281,19 @@ fn events_pass_through_an_enrichment_and_templates() {
 }
 
 #[test]
-fn a_template_reads_a_body_with_many_values() {
+fn a_template_copies_values_from_any_json_body() {
     let pipe = json!({"Target": QUEUE, "TargetParameters": {"InputTemplate": "n is <$.body.n>"}});
-    let body = json!({"n": 1, "list": vec![json!({"": 0}); 50_000]});
-    let (retried, seen) = TestEnv::new().pass(pipe, json!([message("1", &body)]));
+    let value = r#"[123456789012345678901234567890,1e400,"\ud83d"]"#;
+    let dense = r#"{"":0},"#.repeat(100_000);
+    let deep = "[".repeat(200) + &"]".repeat(200);
+    let mut record = message("1", &Value::Null);
+    record["body"] = format!(r#"{{"list": [{dense}{deep}], "n": {value}}}"#).into();
+    let (retried, seen) = TestEnv::new().pass(pipe, json!([record]));
     assert!(retried.is_empty());
-    assert_eq!(seen[0]["Entries"][0]["MessageBody"], "n is 1");
+    assert_eq!(
+        seen[0]["Entries"][0]["MessageBody"],
+        format!("n is {value}")
+    );
 }
 
 #[test]
