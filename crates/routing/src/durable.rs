@@ -41,15 +41,16 @@ impl Default for DurableLimits {
 
 impl DurableLimits {
     /// Returns the limits of a durable function. `None`: the function is not durable.
-    pub(crate) fn from_config(config: &FunctionConfig) -> Option<Self> {
-        let sent = config.other_fields.get(DURABLE_CONFIG)?;
-        match hearth_core::json::from_str(sent) {
-            Ok(limits) => Some(limits),
-            Err(error) => {
-                warn!(%error, "a stored DurableConfig is not valid; the default limits apply");
-                Some(Self::default())
-            }
-        }
+    pub(crate) fn from_config(config: &FunctionConfig) -> Option<Result<Self>> {
+        Some(Self::parse(config.other_fields.get(DURABLE_CONFIG)?))
+    }
+
+    fn parse(stored: &str) -> Result<Self> {
+        hearth_core::json::from_str(stored).map_err(|error| {
+            warn!(%error, "a stored DurableConfig cannot be read, so no execution starts");
+            let text = "The function's DurableConfig cannot be read. Set it again.";
+            Error::new(ErrorCode::Internal, text)
+        })
     }
 }
 
@@ -100,5 +101,16 @@ impl DurableServiceSlot {
         let arn = executions.start(&call, ExecutionStart::default()).await;
         let arn = arn.map_err(|_| InvokeError::NoWorker)?;
         executions.end(&arn).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_missing_limits_have_defaults() {
+        assert_eq!(DurableLimits::parse("{}"), Ok(DurableLimits::default()));
+        assert!(DurableLimits::parse(r#"{"ExecutionTimeout":-1}"#).is_err());
     }
 }

@@ -42,6 +42,11 @@ pub(crate) async fn archive_event(
 ) -> Result<(), Error> {
     for (_, view) in home.platform.mirror().all::<Archive>(home.account(), "") {
         let (archive, pattern) = &*view;
+        if archive.bus == bus && archive.pattern.is_some() && pattern.is_none() {
+            let text =
+                "An archive's event pattern cannot be read. Set it again with UpdateArchive.";
+            return Err(Error::internal_failure(text));
+        }
         // If an event is too large to match against the archive's pattern, it is archived anyway,
         // so that it is not lost.
         let is_excluded = |pattern: &Pattern| pattern.matches(event) == Ok(false);

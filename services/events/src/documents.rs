@@ -108,8 +108,8 @@ impl WatchedDocument for Rule {
     }
 }
 
-/// Parses the pattern of a rule or an archive. Without it, a rule matches no event, and an archive
-/// keeps all.
+/// Parses the pattern of a rule or an archive. Without it, a rule matches no event, and an
+/// archive's bus accepts none.
 fn stored_pattern(name: &str, text: &str) -> Option<Pattern> {
     Pattern::read(text)
         .inspect_err(|error| warn!(name, ?error, "a stored event pattern cannot be read"))

@@ -51,8 +51,9 @@ impl WatchedDocument for MetricFilter {
         let filter = found.value;
         MetricFilterView {
             since_ms: filter.created_ms,
-            // Harmless: a filter is stored only if it compiles.
-            counter: CompiledMetricFilter::new(&filter.pattern, &filter.transformation).ok(),
+            counter: CompiledMetricFilter::new(&filter.pattern, &filter.transformation)
+                .inspect_err(|error| tracing::warn!(%error, "a metric filter cannot be read"))
+                .ok(),
         }
     }
 }

@@ -56,7 +56,9 @@ impl WatchedDocument for Subscription {
         let subscription = found.value;
         CompiledSubscription {
             since_ms: subscription.created_ms,
-            pattern: Pattern::parse(&subscription.pattern).ok(),
+            pattern: Pattern::parse(&subscription.pattern)
+                .inspect_err(|error| tracing::warn!(%error, "a subscription filter cannot be read"))
+                .ok(),
             target: subscription.target,
             is_random: subscription.distribution != BY_STREAM,
         }

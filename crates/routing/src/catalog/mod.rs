@@ -67,7 +67,7 @@ pub struct VersionEntry {
     /// Whether each tenant has its own sandboxes. Then an invocation must name a tenant.
     pub isolates_tenants: bool,
     /// The limits of the function's durable executions. `None`: the function is not durable.
-    pub durable: Option<DurableLimits>,
+    pub durable: Option<Result<DurableLimits, Error>>,
     /// The hash that identifies the function in the `Lineage` of trace headers, for detecting
     /// recursive loops.
     pub mark: LineageId,

@@ -112,7 +112,8 @@ pub(super) async fn begin(
     call: &InvokeCall,
     begin: StartParams<'_>,
 ) -> Result<String, ApiError> {
-    let config = call.entry.durable.unwrap_or_default();
+    let limits = call.entry.durable.clone().transpose().map_err(api_error)?;
+    let config = limits.unwrap_or_default();
     let input = String::from_utf8_lossy(&call.payload).into_owned();
     let id = cx.uuid();
     let qualifier = call.invoked_arn.strip_prefix(&call.entry.arn);

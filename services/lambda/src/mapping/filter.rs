@@ -8,17 +8,21 @@ use serde_json::Value;
 use super::ModelFields;
 use super::delivery::Payload;
 
-/// The filters of a mapping. An event passes if it matches one of them. A pattern that this release
-/// does not understand is `None` and matches every event, so that none is lost.
+/// The filters of a mapping. An event passes if it matches one of them. An unreadable pattern is
+/// `None`. No reader starts for such a mapping, so its events stay in the source.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Filters(Vec<Option<Pattern>>);
 
 impl Filters {
     /// Returns the filters in a mapping's fields. Without filters, every event passes.
     pub fn from_fields(members: &ModelFields) -> Self {
-        let criteria: Value = members.get("FilterCriteria").unwrap_or_default();
+        let Some(criteria) = members.get::<Value>("FilterCriteria") else {
+            return Self(Vec::from_iter(
+                members.has("FilterCriteria").then_some(None),
+            ));
+        };
         let filters = criteria["Filters"].as_array().into_iter().flatten();
-        // Harmless: an unreadable pattern matches every event, so none is lost.
+        // Harmless: `are_valid` reports an unreadable pattern.
         let read = |filter: &Value| Pattern::read(filter["Pattern"].as_str()?).ok();
         Self(filters.map(read).collect())
     }
@@ -34,7 +38,7 @@ impl Filters {
     }
 
     /// Whether all filter patterns are valid.
-    pub(super) fn are_valid(&self) -> bool {
+    pub(crate) fn are_valid(&self) -> bool {
         self.0.iter().all(Option::is_some)
     }
 
@@ -47,7 +51,7 @@ impl Filters {
     pub fn accept(&self, event: &Value, text: Option<&str>) -> bool {
         let event = NormalizedEvent::from(event);
         let matches = |pattern: &Pattern| pattern.matches_with_text(&event, text) != Ok(false);
-        self.is_empty() || !self.are_valid() || self.0.iter().flatten().any(matches)
+        self.is_empty() || self.0.iter().flatten().any(matches)
     }
 
     /// Whether an event passes the filters, with its field `name` replaced by the JSON in `payload`.
@@ -94,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_passes_if_its_payload_or_a_pattern_cannot_be_parsed() {
+    fn a_payload_that_is_too_complex_passes_but_a_pattern_must_be_valid() {
         let filters = |pattern: &str| {
             let mut members = ModelFields::default();
             members.put(
@@ -103,7 +107,9 @@ mod tests {
             );
             Filters::from_fields(&members)
         };
-        assert!(filters(r#"{"a":3}"#).accept(&json!({"a": 3}), None));
+        assert!(!filters(r#"{"a":3}"#).are_valid());
+        let truncated = serde_json::from_value(json!({"FilterCriteria": "{"})).unwrap();
+        assert!(!Filters::from_fields(&truncated).are_valid());
         let dense = format!(
             r#"{{"n":1,"l":[{}]}}"#,
             vec![r#"{"":0}"#; 100_000].join(",")

@@ -70,6 +70,9 @@ pub enum UnreadableSourceError {
         "gateways may not reach the servers of this cluster. Name one of them in the table brokers of the gateways' options, or set apis_reach_private"
     )]
     NotAllowed,
+    /// A stored filter pattern cannot be parsed.
+    #[error("a stored filter pattern cannot be read. Set FilterCriteria again")]
+    Filter,
     /// The gateway does not know its options yet.
     #[error("the gateway starts")]
     Starting,

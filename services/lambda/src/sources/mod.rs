@@ -50,7 +50,7 @@ use self::receiver::EventReceiver;
 pub use self::support::{PipeBatch, PipeBatchOutcome, SourceSupport};
 use crate::events::{EventRunner, log_retry};
 use crate::mapping::stream::ShardProgress;
-use crate::mapping::{Mapping, Pipe, SourceKind};
+use crate::mapping::{Filters, Mapping, Pipe, SourceKind};
 
 /// The interval at which this gateway asks the controller leader for its assignment of mappings. If
 /// the leader does not hear from a gateway for four intervals, it reassigns that gateway's
@@ -138,6 +138,9 @@ pub(crate) fn broker(
     account: &AccountId,
     mapping: &Mapping,
 ) -> Result<Option<BrokerOptions>, UnreadableSourceError> {
+    if !Filters::from_fields(&mapping.members).are_valid() {
+        return Err(UnreadableSourceError::Filter);
+    }
     let service = match mapping.kind() {
         Ok(SourceKind::Sqs { .. }) => Service::Sqs,
         Ok(SourceKind::Kinesis) => Service::Kinesis,
@@ -287,6 +290,10 @@ impl Readers {
         let source = (account, source);
         let (account, event_source): (_, &EventSource) = (&source.0, &source.1);
         let broker = broker(events, account, &event_source.mapping);
+        if let Err(reason) = &broker {
+            let mapping = event_source.mapping.id.as_str();
+            tracing::warn!(mapping, %reason, "an event source is not read");
+        }
         let (events, account) = (Arc::clone(events), account.clone());
         let (memory, count) = (Arc::clone(&self.memory), Arc::clone(&slots));
         match (event_source.mapping.kind(), broker) {
