@@ -97,14 +97,16 @@ async fn flush(cx: &Context, attempt: &DeliveryAttempt) -> Result<DeliveryOutcom
         Ok(id) => id,
         Err(error) => return Ok(DeliveryOutcome::unreadable(&error)),
     };
-    let Some(found) = found.filter(|found| found.value.id == id) else {
-        // The deletion of the stream has reported its records.
-        return Ok(DeliveryOutcome::Filtered);
-    };
-    let destination = found.value.read();
+    // A deleted stream has no destination, so its records are dropped.
+    let found = found.filter(|found| found.value.id == id);
+    let destination = found.as_ref().map(|found| found.value.read()).transpose();
     let destination = destination.map_err(|error| error.message().to_owned())?;
-    let buffer = found.value.buffer(cx.account(), name);
-    let LeasedBatch { leased, is_full } = lease(cx, &buffer, &destination).await?;
+    let done = match found {
+        Some(_) => DeliveryOutcome::Done,
+        None => DeliveryOutcome::dropped("The stream was deleted."),
+    };
+    let buffer = Stream::buffer(cx.account(), name, &id);
+    let LeasedBatch { leased, is_full } = lease(cx, &buffer, destination.as_ref()).await?;
     if leased.is_empty() {
         let counts = cx.platform.messages().count(&buffer).await;
         // Try again later if records are still leased, because the gateway that leased them may
@@ -114,10 +116,12 @@ async fn flush(cx: &Context, attempt: &DeliveryAttempt) -> Result<DeliveryOutcom
                 after: AFTER_FAILURE,
             }
         } else {
-            DeliveryOutcome::Done
+            done
         });
     }
-    if let Err(failure) = deliver(cx, &found, &destination, &leased).await {
+    if let (Some(found), Some(destination)) = (&found, &destination)
+        && let Err(failure) = deliver(cx, found, destination, &leased).await
+    {
         release_records(cx, &leased, failure.is_of_function).await;
         return Err(failure.reason);
     }
@@ -127,12 +131,16 @@ async fn flush(cx: &Context, attempt: &DeliveryAttempt) -> Result<DeliveryOutcom
     );
     let deleted = reporter.settle(&leased, &delete).await;
     deleted.map_err(|error| error.message)?;
+    if found.is_none() {
+        let records = leased.iter().flat_map(|one| unpack(one.payload.clone()));
+        reporter.outcomes(&done, records.count());
+    }
     Ok(if is_full {
         DeliveryOutcome::Again {
             after: Duration::ZERO,
         }
     } else {
-        DeliveryOutcome::Done
+        done
     })
 }
 
@@ -140,10 +148,10 @@ async fn flush(cx: &Context, attempt: &DeliveryAttempt) -> Result<DeliveryOutcom
 async fn lease(
     cx: &Context,
     from: &Target,
-    destination: &Destination,
+    destination: Option<&Destination>,
 ) -> Result<LeasedBatch, String> {
-    let size = destination.buffering_hints.size_in_m_bs.unwrap_or(5);
-    let size = usize::try_from(size).unwrap_or(1) << 20;
+    let size = destination.and_then(|one| one.buffering_hints.size_in_m_bs);
+    let size = usize::try_from(size.unwrap_or(5)).unwrap_or(1) << 20;
     let size = size.min(OBJECT_MAX_BYTES);
     let (mut leased, mut others) = (Vec::<QueueLease>::new(), Vec::new());
     let (mut bytes, mut is_full) = (0, false);

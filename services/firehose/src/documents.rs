@@ -38,11 +38,11 @@ impl DocumentType for Stream {
 }
 
 impl Stream {
-    /// Returns the message log target in which the stream buffers its records.
-    pub(crate) fn buffer(&self, account: &AccountId, name: &str) -> Target {
+    /// Returns the message log target in which a stream buffers its records.
+    pub(crate) fn buffer(account: &AccountId, name: &str, id: &str) -> Target {
         Target {
             account: account.clone(),
-            key: Key::new(BUFFER, format!("{name}/{}", self.id)),
+            key: Key::new(BUFFER, format!("{name}/{id}")),
         }
     }
 

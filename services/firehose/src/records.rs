@@ -135,7 +135,7 @@ async fn buffer_records(
     for payload in pack(&records) {
         let message = OutgoingMessage {
             id: cx.uuid(),
-            target: stream.buffer(cx.account(), name),
+            target: Stream::buffer(cx.account(), name, &stream.id),
             details: details(json!({}))?,
             payload,
             delay: Duration::ZERO,

@@ -1,6 +1,5 @@
 //! The handlers of delivery streams.
 
-use hearth_kit::consumer::DeliveryOutcome;
 use hearth_kit::{
     Context, Error, NewDocument, SerializedOutput, StoredDocument, TagError, TagRequest, TagRules,
     Tags, timestamp, transact,
@@ -174,27 +173,10 @@ pub(crate) async fn delete(
     input: DeleteDeliveryStreamInput,
 ) -> Result<DeleteDeliveryStreamOutput, Error> {
     let name = input.delivery_stream_name;
-    let found = transact!(cx, |plan| {
-        let found = stream(cx, &name).await?;
-        plan.delete(&found);
-        found
+    // The pending delivery drops the buffered records, and counts them.
+    transact!(cx, |plan| {
+        plan.delete(&stream(cx, &name).await?);
     })?;
-    let buffer = found.value.buffer(cx.account(), &name);
-    // A buffered message has all records of a request, so these are not counted one by one.
-    let reporter = cx.reporter("firehose", &name);
-    let (count, reason) = match cx.platform.messages().count(&buffer).await {
-        Ok(all) => (
-            all.visible + all.leased + all.delayed,
-            "The stream was deleted with buffered records.".to_owned(),
-        ),
-        Err(error) => (
-            1,
-            format!("The stream was deleted with an unknown number of records: {error}"),
-        ),
-    };
-    reporter.outcomes(&DeliveryOutcome::dropped(reason), count);
-    // Harmless: the message log deletes leftover records after a day.
-    drop(cx.platform.messages().purge(&buffer).await);
     Ok(DeleteDeliveryStreamOutput::default())
 }
 

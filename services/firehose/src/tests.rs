@@ -142,7 +142,8 @@ fn the_buffered_records_of_a_deleted_stream_count_as_dropped() {
         .unwrap();
     assert_eq!(world.after(120), []);
     let metrics = world.cx.part::<hearth_kit::consumer::ConsumerMetrics>();
-    assert_eq!(metrics.count("firehose", "dropped"), 2);
+    assert_eq!(metrics.count("firehose/records", "dropped"), 3);
+    assert_eq!(metrics.count("firehose", "filtered"), 0);
     assert_eq!(metrics.count("firehose", "delivered"), 0);
 }
 
