@@ -136,29 +136,6 @@ pub fn reported_failures(response: &[u8]) -> Option<BTreeSet<String>> {
     ids.collect()
 }
 
-/// The content of a record's payload, such as the body of a message.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Payload {
-    /// A JSON document.
-    Json(Value),
-    /// Anything that is not JSON.
-    Text,
-    /// A JSON document with too many values to parse.
-    TooComplex,
-}
-
-impl Payload {
-    /// Parses a payload that a source has accepted.
-    // Harmless: the variant tells the caller why the payload was not parsed.
-    pub fn parse(bytes: &[u8]) -> Self {
-        match hearth_core::json::from_accepted(bytes) {
-            Ok(value) => Self::Json(value),
-            Err(_) if serde_json::from_slice::<&RawValue>(bytes).is_ok() => Self::TooComplex,
-            Err(_) => Self::Text,
-        }
-    }
-}
-
 /// A JSON object whose members are not parsed.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(from = "BTreeMap<String, Box<RawValue>>")]
@@ -228,15 +205,6 @@ mod tests {
     fn a_record_without_an_outcome_is_retried() {
         let outcomes: RecordOutcomes = [true, false].into_iter().collect();
         assert_eq!(outcomes.retried(3).collect::<Vec<_>>(), [1, 2]);
-    }
-
-    #[test]
-    fn json_beyond_the_limits_is_not_text() {
-        let deep = "[".repeat(200) + &"]".repeat(200);
-        let densest = format!("[{0},{0}]", dense());
-        assert_eq!(Payload::parse(densest.as_bytes()), Payload::TooComplex);
-        assert!(matches!(Payload::parse(deep.as_bytes()), Payload::Json(_)));
-        assert_eq!(Payload::parse(b"[1"), Payload::Text);
     }
 
     #[test]

@@ -4,9 +4,9 @@
 use hearth_kit::pattern::{NormalizedEvent, Pattern};
 use serde::Serialize;
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::ModelFields;
-use super::delivery::Payload;
 
 /// The filters of a mapping. An event passes if it matches one of them. An unreadable pattern is
 /// `None`. No reader starts for such a mapping, so its events stay in the source.
@@ -65,14 +65,16 @@ impl Filters {
         if self.is_empty() {
             return true;
         }
-        match (serde_json::to_value(event), Payload::parse(payload)) {
-            (Ok(mut event), Payload::Json(value)) => {
-                event[name] = value;
+        let body = hearth_core::json::from_accepted::<Value>(payload);
+        let is_json = || serde_json::from_slice::<&RawValue>(payload).is_ok();
+        // Harmless: if the filters cannot be evaluated, the event is delivered.
+        match (serde_json::to_value(event), body) {
+            (Ok(mut event), Ok(body)) => {
+                event[name] = body;
                 self.accept(&event, None)
             }
-            (Ok(event), Payload::Text) => self.accept(&event, Some(name)),
-            // Harmless: the filters cannot be evaluated, so the event is delivered.
-            (Err(_), _) | (_, Payload::TooComplex) => true,
+            (Ok(event), _) if !is_json() => self.accept(&event, Some(name)),
+            _ => true,
         }
     }
 }

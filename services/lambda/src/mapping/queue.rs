@@ -11,7 +11,7 @@ use hearth_kit::requests::QueueMessage;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::delivery::{Payload, SourceBatch};
+use super::delivery::SourceBatch;
 use super::{Filters, Mapping, SourceKind};
 
 /// The settings of an event source mapping that reads an SQS queue.
@@ -178,16 +178,15 @@ fn matches_filters(message: &QueueMessage, filters: &Filters, record: &str) -> b
     if filters.is_empty() {
         return true;
     }
-    let body = Payload::parse(message.body.as_bytes());
-    match (hearth_core::json::from_str::<Value>(record), body) {
-        (Ok(mut record), Payload::Json(body @ Value::Object(_))) => {
-            record["body"] = body;
-            filters.accept(&record, None)
-        }
-        (Ok(record), Payload::Json(_)) => filters.accept(&record, None),
-        (Ok(record), Payload::Text) => filters.accept(&record, Some("body")),
-        // Harmless: the filters cannot be evaluated, so the message is delivered.
-        (Err(_), _) | (_, Payload::TooComplex) => true,
+    // Harmless: the filters cannot be evaluated, so the message is delivered.
+    let Ok(record) = hearth_core::json::from_str::<Value>(record) else {
+        return true;
+    };
+    let body = &message.body;
+    if !body.trim_start().starts_with('{') && hearth_core::json::is_well_formed(body) {
+        filters.accept(&record, None)
+    } else {
+        filters.accept_payload(&record, "body", body.as_bytes())
     }
 }
 
