@@ -26,7 +26,7 @@ const DEADLINE: Duration = Duration::from_secs(8);
 const REDRIVEN: u32 = 1_000;
 
 /// The names by which the command line refers to the services that deliver messages.
-pub(crate) const SERVICES: [&str; 9] = [
+pub(crate) const SERVICES: [&str; 10] = [
     "lambda",
     "sns",
     "events",
@@ -35,6 +35,7 @@ pub(crate) const SERVICES: [&str; 9] = [
     "s3events",
     "cloudwatch",
     "logs",
+    "cloudwatchlogs",
     "firehose",
 ];
 
@@ -245,15 +246,15 @@ fn kind_and_name(selection: &EventSelection) -> (&str, String) {
             service: Some(name),
             ..
         } if name == "lambda" => (FUNCTIONS, String::new()),
-        // The message log names a service as the AWS SDKs do, so `events` is `eventbridge` there.
         EventSelection {
             service: Some(name),
             ..
-        } if name == "events" => (DELIVERIES, "eventbridge/".to_owned()),
-        EventSelection {
-            service: Some(name),
-            ..
-        } => (DELIVERIES, format!("{name}/")),
+        } => match name.as_str() {
+            // The message log names a service as the AWS SDKs do.
+            "events" => (DELIVERIES, "eventbridge/".to_owned()),
+            "logs" => (DELIVERIES, "cloudwatchlogs/".to_owned()),
+            _ => (DELIVERIES, format!("{name}/")),
+        },
         _ => ("", String::new()),
     }
 }

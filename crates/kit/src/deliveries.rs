@@ -46,7 +46,7 @@ const ATTEMPTS_OF_ONE: usize = 16;
 /// A message that a service must deliver to a receiver, with retries.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    /// The sending service, by the name of its SDK client, such as `sns`.
+    /// The `client` name in the sending service's model, by which a gateway finds the handler.
     pub service: &'static str,
     /// The name of the receiver, such as the ARN of a subscription. Receivers are served in turn.
     pub to: String,

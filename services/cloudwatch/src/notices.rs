@@ -60,7 +60,7 @@ pub(crate) enum AlarmDelivery {
 pub(crate) fn delivery(to: &str, owed: &AlarmDelivery) -> Result<Delivery, Error> {
     let details = JsonBody::from_value(owed);
     Ok(Delivery {
-        service: "cloudwatch",
+        service: crate::MODEL.client,
         to: to.to_owned(),
         details: details.map_err(|error| Error::internal_failure(error.to_string()))?,
         payload: Bytes::new(),

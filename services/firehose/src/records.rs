@@ -104,7 +104,7 @@ impl TimerSource for Stream {
             id: delivery_id(self, wait, now_ms),
             at_ms: now_ms + u64::try_from(wait.as_millis()).unwrap_or(0),
             message: TimerMessage::Delivery(Delivery {
-                service: "firehose",
+                service: crate::MODEL.client,
                 to: name.to_owned(),
                 details: details.map_err(|error| Error::internal_failure(error.to_string()))?,
                 payload: Bytes::new(),

@@ -110,7 +110,7 @@ impl LogDelivery {
     pub(super) fn delivery(&self, payload: Bytes) -> Result<Delivery, ApiError> {
         let details = JsonBody::from_value(self);
         Ok(Delivery {
-            service: "logs",
+            service: crate::MODEL.client,
             to: self.target.arn.clone(),
             details: details.map_err(|error| ApiError::internal_failure(error.to_string()))?,
             payload,

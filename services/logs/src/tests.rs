@@ -3,17 +3,21 @@
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use flate2::read::GzDecoder;
+use futures::executor::block_on;
 use hearth_aws_protocol::ApiError;
 use hearth_core::ids::UnixMs;
 use hearth_core::logs::{LogGroup, LogGroupChange};
 use hearth_kit::deliveries::{DeliveryAttempt, DeliveryOutcome};
+use hearth_kit::testing::fake_service;
 use hearth_kit::{InMemoryPlatform, NewDocument, run};
 use hearth_logstore::page::EventPosition;
-use http::Request;
+use http::{Request, Response};
 use serde_json::{Map, Value, json};
 
 use super::deliver::{LogDelivery, SubscriptionTarget};
@@ -224,6 +228,44 @@ fn nothing_waits_for_a_deleted_subscriber() {
         matches!(outcome, DeliveryOutcome::Dropped { .. }),
         "{outcome:?}"
     );
+}
+
+#[test]
+fn a_queued_document_reaches_its_subscriber_whichever_call_fails() {
+    for (name, operation, resource) in [
+        ("lambda", "Invoke", "function:f"),
+        ("kinesis", "PutRecord", "stream/k"),
+        ("firehose", "PutRecord", "deliverystream/s"),
+    ] {
+        for failing_call in 0..6 {
+            let is_received = Arc::new(AtomicBool::new(false));
+            let flag = Arc::clone(&is_received);
+            let subscriber = fake_service(name, operation, &[], move |_| {
+                flag.store(true, Ordering::Relaxed);
+                Ok(json!({}))
+            });
+            let services = vec![service(), subscriber];
+            let memory = InMemoryPlatform::serving(NOW_MS, services, |_, _| Response::default());
+            let cx = memory.context(&"123456789012".parse().unwrap());
+            let log_delivery = LogDelivery {
+                group: "g".to_owned(),
+                target: SubscriptionTarget {
+                    arn: cx.arn(name, resource),
+                    role: Some("arn:aws:iam::123456789012:role/r".to_owned()),
+                },
+                key: "k".to_owned(),
+            };
+            let delivery = log_delivery.delivery(Bytes::from_static(b"a")).unwrap();
+            memory.fail_call(failing_call);
+            let is_accepted = block_on(cx.enqueue_delivery(delivery)).is_ok();
+            for _ in 0..5 {
+                block_on(memory.run_deliveries(cx.account()));
+                memory.advance(70_000);
+            }
+            let is_received = is_received.load(Ordering::Relaxed);
+            assert_eq!(is_received, is_accepted, "{name}, call {failing_call}");
+        }
+    }
 }
 
 #[test]

@@ -100,7 +100,7 @@ fn delivery(name: &str, event: &ObjectEvent, to: &str, message: &Value) -> Resul
     };
     let details = JsonBody::from_value(&details);
     Ok(Delivery {
-        service: "s3events",
+        service: crate::MODEL.client,
         to: to.to_owned(),
         details: details.map_err(|error| Error::internal_failure(error.to_string()))?,
         payload: message.to_string().into(),

@@ -62,7 +62,7 @@ struct TargetCall {
 fn delivery(name: &str, owed: &ScheduleDelivery, payload: Bytes) -> Result<Delivery, Error> {
     let details = JsonBody::from_value(owed);
     Ok(Delivery {
-        service: "scheduler",
+        service: crate::MODEL.client,
         to: name.to_owned(),
         details: details.map_err(|error| Error::internal_failure(error.to_string()))?,
         payload,

@@ -63,7 +63,7 @@ pub(crate) fn delivery(
     };
     let details = JsonBody::from_value(&receiver);
     Ok(Delivery {
-        service: "sns",
+        service: crate::MODEL.client,
         to: name.to_owned(),
         details: details.map_err(|error| Error::internal_failure(error.to_string()))?,
         payload,

@@ -44,7 +44,7 @@ impl TimerSource for QueueTombstone {
             id: cx.timer_id(&format!("sqs/{to}")),
             at_ms: self.at_ms.saturating_add(2 * MIRRORED_MS),
             message: TimerMessage::Delivery(Delivery {
-                service: "sqs",
+                service: crate::MODEL.client,
                 to,
                 details: details.map_err(|error| Error::internal_failure(error.to_string()))?,
                 payload: Bytes::new(),

@@ -81,7 +81,7 @@ async fn schedule_counts(cx: &Context) -> Result<(), Error> {
     };
     let details = JsonBody::from_value(&());
     let delivery = Delivery {
-        service: "sqs",
+        service: crate::MODEL.client,
         to: DEPTHS.to_owned(),
         details: details.map_err(|error| Error::internal_failure(error.to_string()))?,
         payload: Bytes::new(),

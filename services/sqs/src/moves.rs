@@ -188,7 +188,7 @@ impl TimerSource for MoveTask {
             id: self.id.clone(),
             at_ms: self.started_ms,
             message: TimerMessage::Delivery(Delivery {
-                service: "sqs",
+                service: crate::MODEL.client,
                 to: name.to_owned(),
                 details: details.map_err(|error| Error::internal_failure(error.to_string()))?,
                 payload: Bytes::new(),
