@@ -19,6 +19,7 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::ids::AccountId;
 use hearth_core::logs::GroupName;
 use hearth_core::store::DocumentType;
+use hearth_kit::deliveries::DeliveryOutcome;
 use hearth_kit::{BackgroundTaskFuture, Context, Counters, NewDocument};
 use hearth_node::blocking;
 use hearth_proto::internal::v1 as pb;
@@ -409,36 +410,32 @@ async fn forward_events(
     });
     let sifted = sifting.await;
     let sifted = sifted.map_err(|error| ApiError::internal_failure(error.to_string()))?;
-    let (mut minutes, mut lost) = (BTreeMap::new(), 0);
+    let mut minutes = BTreeMap::new();
     let is_slow = AtomicBool::new(false);
     for of_group in sifted {
         count_all(cx, &of_group);
         for some in of_group.parcels.chunks(AT_ONCE) {
             let sending = some.iter().map(|parcel| send(cx, parcel, &is_slow));
-            lost += join_all(sending).await.into_iter().sum::<usize>();
+            join_all(sending).await;
         }
         merge(&mut minutes, of_group.minutes);
-    }
-    if lost > 0 {
-        warn!(account = %cx.account(), lost, "the message log has no room for log events of subscribers");
     }
     Ok(minutes)
 }
 
-/// Sends a subscriber's documents in order. Returns how many the message log rejects because too
+/// Sends a subscriber's documents in order. One is dropped if the message log rejects it because too
 /// many are already queued for this subscriber. Other subscribers are unaffected.
-async fn send(cx: &Context, parcel: &SubscriberBatch, is_slow: &AtomicBool) -> usize {
-    let mut lost = 0;
+async fn send(cx: &Context, parcel: &SubscriberBatch, is_slow: &AtomicBool) {
     for document in &parcel.documents {
         while let Err(error) = deliver_or_enqueue(cx, parcel, document, is_slow).await {
             if error.code() != codes::SERVICE_UNAVAILABLE {
-                lost += 1;
+                let reporter = cx.reporter(crate::MODEL.client, &parcel.log_delivery.target.arn);
+                reporter.outcome(&DeliveryOutcome::dropped(error));
                 break;
             }
             cx.platform.wait(POLL_INTERVAL).await;
         }
     }
-    lost
 }
 
 /// Delivers a document to its subscriber directly, or queues it in the message log if a subscriber
