@@ -12,7 +12,7 @@ use hearth_kit::consumer::ConsumerMetrics;
 use hearth_kit::testing::fake_service;
 use hearth_kit::{Context, Error, InMemoryPlatform, Service};
 use hearth_s3events::TrackedRequest;
-use http::{Method, Request, Response};
+use http::{Method, Request, Response, StatusCode};
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
@@ -24,6 +24,8 @@ const BUS: &str = "arn:aws:events:us-east-1:123456789012:event-bus/default";
 const KINESIS: &str = "arn:aws:kinesis:us-east-1:123456789012:stream/k";
 const FIREHOSE: &str = "arn:aws:firehose:us-east-1:123456789012:deliverystream/s";
 const LOG_GROUP: &str = "arn:aws:logs:us-east-1:123456789012:log-group:g";
+const API: &str = "arn:aws:execute-api:us-east-1:123456789012:api/stage/POST/path";
+const API_DESTINATION: &str = "arn:aws:events:us-east-1:123456789012:api-destination/d/1";
 const BUCKET: &str = "arn:aws:s3:::b";
 const ROLE: &str = "arn:aws:iam::123456789012:role/r";
 const SMALL: &str = r#"{"id":7}"#;
@@ -35,6 +37,7 @@ enum Source {
     Schedule,
     Bucket,
     DeliveryStream,
+    Alarm,
 }
 
 /// The outcome that a scenario's configuration gives each message.
@@ -121,6 +124,7 @@ impl Scenario {
             Source::Schedule => (hearth_scheduler::service(), "scheduler"),
             Source::Bucket => (hearth_s3events::service(), "s3events"),
             Source::DeliveryStream => (hearth_firehose::service(), "firehose/records"),
+            Source::Alarm => (hearth_cloudwatch::service(), "cloudwatch"),
         };
         // The first service with a client name gets the calls, so the source hides its own fake.
         let mut services = vec![
@@ -131,9 +135,14 @@ impl Scenario {
             fake("kinesis", "PutRecord", targets),
             fake("firehose", "PutRecord", targets),
             fake("logs", "PutLogEvents", targets),
+            hearth_secretsmanager::service(),
         ];
         // The client name of the real bus is not `events`, so it would not hide the fake.
-        if source != Source::Rule {
+        if source == Source::Alarm {
+            // An alarm announces each change on the bus, which is not the scenario's target.
+            let accept = |_: Value| Ok(json!({"FailedEntryCount": 0}));
+            services.push(fake_service("events", "PutEvents", &[], accept));
+        } else if source != Source::Rule {
             services.push(fake("events", "PutEvents", targets));
         }
         let memory = InMemoryPlatform::serving(1_700_000_000_000, services, move |_, request| {
@@ -148,7 +157,11 @@ impl Scenario {
             if request.uri().query() == Some("location") {
                 return Response::new(Bytes::from_static(b"<LocationConstraint/>"));
             }
-            Response::default()
+            let mut response = Response::default();
+            if request.method() == Method::POST && targets.respond(&Value::Null).is_err() {
+                *response.status_mut() = StatusCode::FORBIDDEN;
+            }
+            response
         });
         let mut cx = memory.context(&"123456789012".parse().unwrap());
         cx.request.origin = "http://hearth:9000".to_owned();
@@ -166,6 +179,12 @@ impl Scenario {
             Source::Schedule => {}
             Source::Bucket => scenario.configure_bucket(),
             Source::DeliveryStream => scenario.create_stream(),
+            Source::Alarm => {
+                // Each evaluation returns this alarm to the state `OK`.
+                let input =
+                    json!({"AlarmName": "a", "AlarmRule": "FALSE", "AlarmActions": [target]});
+                scenario.ok("cloudwatch", "PutCompositeAlarm", input);
+            }
         }
         scenario
     }
@@ -207,6 +226,14 @@ impl Scenario {
     }
 
     fn create_rule(&self) {
+        if self.target == API_DESTINATION {
+            let key = json!({"ApiKeyAuthParameters": {"ApiKeyName": "k", "ApiKeyValue": "v"}});
+            let input = json!({"Name": "c", "AuthorizationType": "API_KEY", "AuthParameters": key});
+            let connection = self.ok("events", "CreateConnection", input);
+            let input = json!({"Name": "d", "ConnectionArn": connection["ConnectionArn"],
+                "HttpMethod": "POST", "InvocationEndpoint": "https://example.com/"});
+            self.ok("events", "CreateApiDestination", input);
+        }
         let pattern = json!({"detail": self.pattern()}).to_string();
         self.ok(
             "events",
@@ -287,6 +314,11 @@ impl Scenario {
                 let input = json!({"DeliveryStreamName": "s", "Record": {"Data": STANDARD.encode(payload)}});
                 ("firehose", "PutRecord", input)
             }
+            Source::Alarm => {
+                let input =
+                    json!({"AlarmName": "a", "StateValue": "ALARM", "StateReason": payload});
+                ("cloudwatch", "SetAlarmState", input)
+            }
         };
         let output = block_on(self.cx.call(service, operation, input));
         output.is_ok_and(|output| output.get("FailedEntryCount").and_then(Value::as_u64) != Some(1))
@@ -342,10 +374,14 @@ impl Scenario {
         let (after, expected) = (self.totals(), self.targets.expected);
         for (index, (before, after)) in before.iter().zip(after).enumerate() {
             let owed = u64::from(is_accepted);
+            let is_expected = index == expected as usize;
+            let is_dropped = index == ExpectedOutcome::Dropped as usize;
             let allowed = match failing_call {
-                _ if index != expected as usize => 0..=0,
-                None => owed..=owed,
-                Some(_) => owed..=2,
+                None if is_expected => owed..=owed,
+                Some(_) if is_expected => owed..=2,
+                // An alarm drops the notifications of a change that it failed to store.
+                Some(_) if self.source == Source::Alarm && is_dropped => 0..=2,
+                _ => 0..=0,
             };
             let count = after - before;
             assert!(
@@ -413,7 +449,16 @@ fn a_topic_loses_no_message() {
 
 #[test]
 fn a_rule_loses_no_event() {
-    let targets = [QUEUE, FUNCTION, TOPIC, KINESIS, FIREHOSE, LOG_GROUP];
+    let targets = [
+        QUEUE,
+        FUNCTION,
+        TOPIC,
+        KINESIS,
+        FIREHOSE,
+        LOG_GROUP,
+        API,
+        API_DESTINATION,
+    ];
     // The source and the detail type count towards the size of an entry.
     check_source(Source::Rule, &targets, &ALL, (1 << 20) - 2);
 }
@@ -422,6 +467,12 @@ fn a_rule_loses_no_event() {
 fn a_schedule_loses_no_call() {
     let targets = [QUEUE, FUNCTION, TOPIC, BUS, KINESIS, FIREHOSE];
     check_source(Source::Schedule, &targets, &ALL[..3], 256 << 10);
+}
+
+#[test]
+fn an_alarm_loses_no_action() {
+    let outcomes = [ExpectedOutcome::Delivered, ExpectedOutcome::Dropped];
+    check_source(Source::Alarm, &[TOPIC, FUNCTION], &outcomes, 1_023);
 }
 
 #[test]
