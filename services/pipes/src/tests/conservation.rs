@@ -1,6 +1,7 @@
 //! Runs each source with each target, and checks that every accepted record is delivered, filtered,
 //! discarded with a reason, or still pending. The readers' rules and the pipe are the real ones. The
-//! loops around them are not, because the readers need a cluster.
+//! loops around them are not, because the readers need a cluster: `tests/e2e/events/test_targets.py`
+//! runs them with real targets.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -415,13 +416,22 @@ fn check_source(source: &str) {
     let largest = workload(36, json!({"a": {"S": "x".repeat(185_000)}}));
     let densest = workload(100, json!({"a": {"L": vec![json!({"N": "1"}); 250]}}));
     for receiver in RECEIVERS {
-        for workload in [&small, &poisoned] {
-            for call in 0..check(source, receiver, workload, None) {
+        // For the other receivers, a large batch needs too many requests to fail each one.
+        let is_function = [Receiver::Mapping, Receiver::Pipe(FUNCTION)].contains(&receiver);
+        for (workload, fails_each_call) in [
+            (&small, true),
+            (&poisoned, true),
+            (&largest, is_function),
+            (&densest, is_function),
+        ] {
+            let calls = if fails_each_call {
+                0..check(source, receiver, workload, None)
+            } else {
+                1..2
+            };
+            for call in calls {
                 check(source, receiver, workload, Some(call));
             }
-        }
-        for workload in [&largest, &densest] {
-            check(source, receiver, workload, Some(1));
         }
     }
     let longest = workload(10_000, json!({}));
