@@ -99,32 +99,6 @@ def test_failed_records_of_a_pipe_reach_the_dead_letter_queue(cluster, function)
     until(lambda: any('"two"' in line for line in seen()), "the function has the records behind the failure")
 
 
-def test_a_batch_with_many_values_reaches_the_target(cluster):
-    tables = cluster.client(service="dynamodb", retries=5)
-    table = create_table(tables, "dense", stream="NEW_IMAGE")["TableDescription"]
-    numbers = {"L": [{"N": str(number)} for number in range(250)]}
-    for key in range(100):
-        tables.put_item(TableName="dense", Item={"id": {"S": str(key)}, "numbers": numbers})
-    sqs, target, target_arn = queue(cluster, "dense")
-    cluster.client(service="pipes").create_pipe(
-        Name="dense",
-        Source=table["LatestStreamArn"],
-        Target=target_arn,
-        RoleArn=create_role(cluster, "pipes", allow(["dynamodb:*", "sqs:SendMessage"])),
-        SourceParameters={"DynamoDBStreamParameters": {"StartingPosition": "TRIM_HORIZON", "BatchSize": 100}},
-    )
-    got = {}
-
-    def has_all():
-        for body in receive(sqs, target):
-            image = json.loads(body)["dynamodb"]["NewImage"]
-            got[image["id"]["S"]] = image["numbers"]
-        return len(got) == 100
-
-    until(has_all, "the target has a message for each item")
-    assert got == {str(key): numbers for key in range(100)}
-
-
 def test_a_failure_is_written_to_the_log_group_of_the_pipe(cluster):
     logs = cluster.client(service="logs")
     logs.create_log_group(logGroupName="/pipes/failing")

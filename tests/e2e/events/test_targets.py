@@ -1,44 +1,58 @@
-"""Rules, schedules and pipes reach the same kinds of targets, each with a role that trusts only that service."""
+"""Each source reaches each kind of target with large and dense records, and a role that trusts only its service."""
 
+import contextlib
+import functools
 import json
+import re
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from support.harness import create, until
+from support.harness import create, log_messages, permit_service, until
 from support.principals import ACCOUNT, allow, create_role, error_of, policy
+from support.resources import create_table
 
-SOURCES = ("events", "scheduler", "pipes")
-HANDLER = {"app.py": "def handler(event, context):\n    return event\n"}
+# Each record has an id that can be found in any text that contains the record.
+ID = r"@[\w.-]+;"
+HANDLER = {"app.py": f"import re\ndef handler(event, context):\n    print(*re.findall({ID!r}, str(event)))\n"}
+# 100 dense values exceed the memory limit of a JSON parser, and 43 large ones exceed the event of a function.
+DENSE = {"L": [{"N": str(number)} for number in range(250)]}
+LARGE = {"S": "x" * 150_000}
+POLLED = {"sqs": "SqsQueueParameters", "kinesis": "KinesisStreamParameters", "dynamodb": "DynamoDBStreamParameters"}
 
 
 @pytest.fixture(scope="module")
 def root(cluster):
-    return lambda service: cluster.client(service=service)
+    return functools.cache(lambda service: cluster.client(service=service, retries=5, max_pool_connections=20))
 
 
 class Queue:
     """A queue that accepts messages from all services, and keeps those that were received."""
 
     def __init__(self, sqs, name):
-        self.sqs, self.arn, self.bodies = sqs, f"arn:aws:sqs:{sqs.meta.region_name}:{ACCOUNT}:{name}", ""
-        self.url = sqs.create_queue(
-            QueueName=name, Attributes={"Policy": policy(allow("sqs:SendMessage", self.arn, Principal="*"))}
-        )["QueueUrl"]
+        self.sqs, self.arn, self.bodies = sqs, f"arn:aws:sqs:{sqs.meta.region_name}:{ACCOUNT}:{name}", []
+        attributes = {"Policy": policy(allow("sqs:SendMessage", self.arn, Principal="*"))}
+        self.url = sqs.create_queue(QueueName=name, Attributes=attributes)["QueueUrl"]
 
     def read(self):
-        self.bodies += "".join(
-            message["Body"]
-            for message in self.sqs.receive_message(QueueUrl=self.url, MaxNumberOfMessages=10).get("Messages", [])
-        )
+        while messages := self.sqs.receive_message(QueueUrl=self.url, MaxNumberOfMessages=10).get("Messages"):
+            self.bodies += [message["Body"] for message in messages]
         return self.bodies
+
+
+def create_stream(kinesis, name):
+    kinesis.create_stream(StreamName=name, ShardCount=1)
+    describe = lambda: kinesis.describe_stream(StreamName=name)["StreamDescription"]
+    until(lambda: describe()["StreamStatus"] == "ACTIVE", "the stream is active")
+    return describe()
 
 
 def create_targets(cluster, root, name):
     """Returns the ARN of each kind of target, and a function that reads what the target has received."""
-    sqs, sns, events, s3, kinesis = map(root, ("sqs", "sns", "events", "s3", "kinesis"))
+    sqs, sns, events, s3, kinesis, logs = map(root, ("sqs", "sns", "events", "s3", "kinesis", "logs"))
     queue, of_topic, of_bus = (Queue(sqs, f"{name}-{kind}") for kind in ("queue", "topic", "bus"))
     topic = sns.create_topic(Name=name, Attributes={"Policy": policy(allow("sns:Publish", Principal="*"))})["TopicArn"]
-    sns.subscribe(TopicArn=topic, Protocol="sqs", Endpoint=of_topic.arn)
+    sns.subscribe(TopicArn=topic, Protocol="sqs", Endpoint=of_topic.arn, Attributes={"RawMessageDelivery": "true"})
     bus = events.create_event_bus(Name=name)["EventBusArn"]
     events.put_rule(Name=name, EventBusName=name, EventPattern=json.dumps({"account": [ACCOUNT]}))
     events.put_targets(Rule=name, EventBusName=name, Targets=[{"Id": "queue", "Arn": of_bus.arn}])
@@ -52,24 +66,24 @@ def create_targets(cluster, root, name):
     firehose = root("firehose").create_delivery_stream(
         DeliveryStreamName=name, ExtendedS3DestinationConfiguration=destination
     )["DeliveryStreamARN"]
-    kinesis.create_stream(StreamName=name, ShardCount=1)
-    describe = lambda: kinesis.describe_stream(StreamName=name)["StreamDescription"]
-    until(lambda: describe()["StreamStatus"] == "ACTIVE", "the stream is active")
-    stream = describe()
+    stream = create_stream(kinesis, name)
+    function = create(root("lambda"), name, HANDLER, role=create_role(cluster, "lambda", allow()), Timeout=20)
+    permit_service(root("lambda"), name, "events")
+    logs.create_log_group(logGroupName=name)
+    group = f"arn:aws:logs:{logs.meta.region_name}:{ACCOUNT}:log-group:{name}"
 
     def objects():
-        return str(
-            [
-                s3.get_object(Bucket=bucket, Key=one["Key"])["Body"].read()
-                for one in s3.list_objects_v2(Bucket=bucket).get("Contents", [])
-            ]
-        )
+        listed = s3.list_objects_v2(Bucket=bucket).get("Contents", [])
+        return [s3.get_object(Bucket=bucket, Key=one["Key"])["Body"].read() for one in listed]
 
     def records():
         start = kinesis.get_shard_iterator(
             StreamName=name, ShardId=stream["Shards"][0]["ShardId"], ShardIteratorType="TRIM_HORIZON"
         )
-        return str(kinesis.get_records(ShardIterator=start["ShardIterator"])["Records"])
+        page, found = {"NextShardIterator": start["ShardIterator"]}, []
+        while (page := kinesis.get_records(ShardIterator=page["NextShardIterator"]))["Records"]:
+            found += page["Records"]
+        return found
 
     return {
         "queue": (queue.arn, queue.read),
@@ -77,42 +91,112 @@ def create_targets(cluster, root, name):
         "bus": (bus, of_bus.read),
         "firehose": (firehose, objects),
         "kinesis": (stream["StreamARN"], records),
+        "logs": (group, lambda: log_messages(logs, name)),
+        "function": (function["FunctionArn"], lambda: log_messages(logs, f"/aws/lambda/{name}")),
     }
+
+
+def fill(root, source, name, items):
+    """Creates a queue, a stream or a table with the items. Returns its ARN, and its settings for the largest batch."""
+    chunks = [items[start : start + 5] for start in range(0, len(items), 5)]
+    settings = {"BatchSize": 10_000, "MaximumBatchingWindowInSeconds": 1}
+    if source == "sqs":
+        queue = Queue(root("sqs"), name)
+        for chunk in chunks:
+            entries = [{"Id": str(index), "MessageBody": json.dumps(item)} for index, item in enumerate(chunk)]
+            assert not queue.sqs.send_message_batch(QueueUrl=queue.url, Entries=entries).get("Failed")
+        return queue.arn, settings
+    if source == "kinesis":
+        arn = create_stream(root("kinesis"), name)["StreamARN"]
+        for chunk in chunks:
+            records = [{"PartitionKey": item["id"]["S"], "Data": json.dumps(item)} for item in chunk]
+            assert not root("kinesis").put_records(StreamName=name, Records=records)["FailedRecordCount"]
+    else:
+        arn = create_table(root("dynamodb"), name, stream="NEW_IMAGE")["TableDescription"]["LatestStreamArn"]
+        for chunk in chunks:
+            writes = {name: [{"PutRequest": {"Item": item}} for item in chunk]}
+            assert not root("dynamodb").batch_write_item(RequestItems=writes)["UnprocessedItems"]
+    return arn, {**settings, "StartingPosition": "TRIM_HORIZON"}
 
 
 def test_each_source_reaches_each_kind_of_target(cluster, root, name):
     targets = create_targets(cluster, root, name)
-    roles = {source: create_role(cluster, source, allow()) for source in SOURCES}
-    body = lambda source: json.dumps({"from": f"via-{source}"})
-    root("events").put_rule(Name=name, EventPattern=json.dumps({"source": [name]}))
-    for kind, (arn, _) in targets.items():
+    roles = {service: create_role(cluster, service, allow()) for service in ("events", "scheduler", "pipes")}
+    events, scheduler, pipes, _ = map(root, (*roles, "dynamodb"))
+    sent = {kind: {} for kind in targets}
+
+    def items(source, kind, dense=1, large=1):
+        values = {f"@{source}-{number};": value for number, value in enumerate([DENSE] * dense + [LARGE] * large)}
+        sent[kind] |= values
+        return [{"id": {"S": key}, "value": value} for key, value in values.items()]
+
+    def rule(kind, arn):
+        own = f"{name}-{kind}"
         role = {"RoleArn": roles["events"]} if kind in ("bus", "firehose", "kinesis") else {}
-        assert (
-            root("events").put_targets(Rule=name, Targets=[{"Id": kind, "Arn": arn, **role}])["FailedEntryCount"] == 0
-        )
-        parameters = {
+        events.put_rule(Name=own, EventPattern=json.dumps({"source": [own]}))
+        assert not events.put_targets(Rule=own, Targets=[{"Id": kind, "Arn": arn, **role}])["FailedEntryCount"]
+        entries = [{"Source": own, "DetailType": "test", "Detail": json.dumps(item)} for item in items("rule", kind)]
+        assert not events.put_events(Entries=entries)["FailedEntryCount"]
+
+    def schedule(kind, arn):
+        target = {
             "bus": {"EventBridgeParameters": {"Source": "test", "DetailType": "test"}},
             "kinesis": {"KinesisParameters": {"PartitionKey": "k"}},
-        }
-        root("scheduler").create_schedule(
+        }.get(kind, {})
+        scheduler.create_schedule(
             Name=f"{name}-{kind}",
             # A rate starts at once. A fixed time could pass before the schedule exists.
             ScheduleExpression="rate(1 day)",
             FlexibleTimeWindow={"Mode": "OFF"},
-            Target={"Arn": arn, "RoleArn": roles["scheduler"], "Input": body("scheduler"), **parameters.get(kind, {})},
+            Target={
+                "Arn": arn,
+                "RoleArn": roles["scheduler"],
+                "Input": json.dumps({"all": items("schedule", kind)}),
+                **target,
+            },
         )
-        source = Queue(root("sqs"), f"{name}-to-{kind}")
-        parameters = {"KinesisStreamParameters": {"PartitionKey": "k"}} if kind == "kinesis" else {}
-        root("pipes").create_pipe(
-            Name=f"{name}-{kind}", Source=source.arn, Target=arn, RoleArn=roles["pipes"], TargetParameters=parameters
+        cleanup.callback(scheduler.delete_schedule, Name=f"{name}-{kind}")
+
+    def pipe(source, member, kind, arn):
+        own = f"{name}-{source}-{kind}"
+        # 11 records exceed the entries of a request to a queue, a topic or a bus, and two large ones its bytes.
+        records = items(source, kind, 100 if kind == "queue" else 9, 2)
+        source_arn, settings = fill(root, source, own, records)
+        pipes.create_pipe(
+            Name=own,
+            Source=source_arn,
+            SourceParameters={member: settings},
+            Target=arn,
+            TargetParameters={"KinesisStreamParameters": {"PartitionKey": "k"}} if kind == "kinesis" else {},
+            RoleArn=roles["pipes"],
         )
-        source.sqs.send_message(QueueUrl=source.url, MessageBody=body("pipes"))
-    root("events").put_events(Entries=[{"Source": name, "DetailType": "test", "Detail": body("events")}])
-    for kind, (_, read) in targets.items():
-        for source in SOURCES:
-            until(lambda: f"via-{source}" in read(), f"{source} reaches the {kind}")
-        root("pipes").delete_pipe(Name=f"{name}-{kind}")
-        root("scheduler").delete_schedule(Name=f"{name}-{kind}")
+        cleanup.callback(pipes.delete_pipe, Name=own)
+
+    def mapping(source):
+        arn, settings = fill(root, source, f"{name}-{source}", items(f"mapping-{source}", "function", 1, 43))
+        created = root("lambda").create_event_source_mapping(FunctionName=name, EventSourceArn=arn, **settings)
+        cleanup.callback(root("lambda").delete_event_source_mapping, UUID=created["UUID"])
+
+    with contextlib.ExitStack() as cleanup:
+        with ThreadPoolExecutor(4) as threads:
+            jobs = [threads.submit(mapping, source) for source in POLLED]
+            for kind, (arn, _) in targets.items():
+                jobs += [threads.submit(pipe, source, member, kind, arn) for source, member in POLLED.items()]
+                jobs.append(threads.submit(rule, kind, arn))
+                if kind != "logs":
+                    jobs.append(threads.submit(schedule, kind, arn))
+        for job in jobs:
+            job.result()
+        for kind, (_, read) in targets.items():
+
+            def has_all():
+                missing = sent[kind].keys() - re.findall(ID, str(read()))
+                assert not missing, sorted(missing)
+                return True
+
+            until(has_all, f"the {kind} has each record", every=0.3)
+    images = [json.loads(body)["dynamodb"]["NewImage"] for body in targets["queue"][1]() if "@dynamodb" in body]
+    assert all(image["value"] == sent["queue"][image["id"]["S"]] for image in images)
 
 
 def test_a_function_does_not_read_a_queue_with_a_role_that_trusts_only_pipes(cluster, client, root, name):
@@ -140,5 +224,5 @@ def test_a_trust_policy_can_name_a_pipe_with_a_dot_in_its_name(cluster, root, na
     root("iam").update_assume_role_policy(RoleName=role.split("/")[-1], PolicyDocument=trust)
     root("pipes").create_pipe(Name=f"{name}.v1", Source=source.arn, Target=target.arn, RoleArn=role)
     source.sqs.send_message(QueueUrl=source.url, MessageBody="dotted")
-    until(lambda: "dotted" in target.read(), "the message reaches the target")
+    until(lambda: "dotted" in str(target.read()), "the message reaches the target")
     root("pipes").delete_pipe(Name=f"{name}.v1")
