@@ -431,7 +431,7 @@ fn propose_error(error: &ProposeError) -> Error {
         ProposeError::TooLarge { bytes, .. } => Error::new(
             ErrorCode::RequestTooLarge,
             format!(
-                "The function's metadata is {bytes} bytes; it must be smaller than {} bytes",
+                "The stored form of this change is {bytes} bytes; it must be smaller than {} bytes",
                 limits::COMMAND_MAX_BYTES
             ),
         ),
