@@ -23,7 +23,7 @@ SERVICE_TESTS = {
     "cognito-idp": ["cognito"],
     "ec2": ["sandbox/test_vpc.py"],
     "ecr": ["lambda/test_images.py"],
-    "firehose": ["events/test_targets.py", "storage/test_embedded.py"],
+    "firehose": ["events/test_targets.py"],
     "hearth": ["lambda/test_invocation_records.py"],
     "kms": ["cluster/test_environments.py", "secretsmanager", "storage/test_storage_access.py"],
     "organizations": ["accounts"],

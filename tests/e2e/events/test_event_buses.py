@@ -1,18 +1,11 @@
-"""Buses: from `PutEvents` and from the clock to a function, a queue, and a web server with credentials."""
+"""Buses: from `PutEvents` to a dead-letter queue, and to a web server with credentials."""
 
 import json
 
 import pytest
 
-from support.harness import create, permit_service, until
 from support.principals import allow, create_role
 from support.resources import create_queue, next_json, web_server
-
-APP = """
-import json
-def handler(event, context):
-    print("event", json.dumps(event))
-"""
 
 
 @pytest.fixture(scope="module")
@@ -35,27 +28,6 @@ def rule(events, name, target, **settings):
 def put(events, source, detail):
     entry = {"Source": source, "DetailType": "order", "Detail": json.dumps(detail)}
     assert events.put_events(Entries=[entry])["FailedEntryCount"] == 0
-
-
-def test_an_event_reaches_a_function_and_a_queue(cluster, events, sqs):
-    orders, orders_arn = create_queue(sqs, "bus-orders", "events")
-    client = cluster.client()
-    function = create(client, "bus-taker", {"app.py": APP})["FunctionArn"]
-    pattern = json.dumps({"source": ["bus-shop"]})
-    arn = rule(events, "bus-to-function", {"Arn": function}, EventPattern=pattern)
-    permit_service(client, "bus-taker", "events", SourceArn=arn)
-    template = {"InputPathsMap": {"n": "$.detail.n"}, "InputTemplate": '{"number": <n>}'}
-    rule(events, "bus-to-queue", {"Arn": orders_arn, "InputTransformer": template}, EventPattern=pattern)
-    put(events, "bus-shop", {"n": 7})
-    assert next_json(sqs, orders) == {"number": 7}
-    logs = cluster.client(service="logs")
-
-    def printed():
-        return logs.filter_log_events(logGroupName="/aws/lambda/bus-taker", filterPattern="event")["events"]
-
-    until(lambda: logs.describe_log_groups(logGroupNamePrefix="/aws/lambda/bus-taker")["logGroups"], "a log group")
-    event = json.loads(until(printed, "a line of the function")[0]["message"].removeprefix("event "))
-    assert (event["detail-type"], event["detail"]) == ("order", {"n": 7})
 
 
 def test_an_event_that_no_policy_allows_is_a_dead_letter(cluster, events, sqs):

@@ -59,7 +59,7 @@ def create_targets(cluster, root, name):
     bucket = name.lower().replace("_", "-")
     s3.create_bucket(Bucket=bucket)
     destination = {
-        "RoleARN": create_role(cluster, "firehose", allow()),
+        "RoleARN": create_role(cluster, "firehose", allow("s3:PutObject", f"arn:aws:s3:::{bucket}/*")),
         "BucketARN": f"arn:aws:s3:::{bucket}",
         "BufferingHints": {"IntervalInSeconds": 1, "SizeInMBs": 1},
     }
@@ -68,7 +68,8 @@ def create_targets(cluster, root, name):
     )["DeliveryStreamARN"]
     stream = create_stream(kinesis, name)
     function = create(root("lambda"), name, HANDLER, role=create_role(cluster, "lambda", allow()), Timeout=20)
-    permit_service(root("lambda"), name, "events")
+    rule = f"arn:aws:events:{events.meta.region_name}:{ACCOUNT}:rule/{name}-function"
+    permit_service(root("lambda"), name, "events", SourceArn=rule)
     logs.create_log_group(logGroupName=name)
     group = f"arn:aws:logs:{logs.meta.region_name}:{ACCOUNT}:log-group:{name}"
 
@@ -122,6 +123,7 @@ def fill(root, source, name, items):
 def test_each_source_reaches_each_kind_of_target(cluster, root, name):
     targets = create_targets(cluster, root, name)
     roles = {service: create_role(cluster, service, allow()) for service in ("events", "scheduler", "pipes")}
+    # Creating a client is not thread-safe, so the last one is also created here.
     events, scheduler, pipes, _ = map(root, (*roles, "dynamodb"))
     sent = {kind: {} for kind in targets}
 

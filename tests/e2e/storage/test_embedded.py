@@ -346,29 +346,6 @@ def test_records_of_kinesis_are_read_in_the_order_of_their_keys(cluster):
     events.close()
 
 
-def test_records_of_firehose_become_an_object(cluster, s3):
-    make(s3, "logs")
-    iam = cluster.client(service="iam")
-    trust = {"Effect": "Allow", "Principal": {"Service": "firehose.amazonaws.com"}, "Action": "sts:AssumeRole"}
-    role = iam.create_role(
-        RoleName="firehose", AssumeRolePolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": trust})
-    )["Role"]
-    write = {"Effect": "Allow", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::logs/*"}
-    iam.put_role_policy(
-        RoleName="firehose", PolicyName="p", PolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": write})
-    )
-    firehose = cluster.client(service="firehose")
-    destination = {
-        "RoleARN": role["Arn"],
-        "BucketARN": "arn:aws:s3:::logs",
-        "BufferingHints": {"IntervalInSeconds": 1, "SizeInMBs": 1},
-    }
-    firehose.create_delivery_stream(DeliveryStreamName="logs", ExtendedS3DestinationConfiguration=destination)
-    firehose.put_record_batch(DeliveryStreamName="logs", Records=[{"Data": b"one\n"}, {"Data": b"two\n"}])
-    [found] = until(lambda: s3.list_objects_v2(Bucket="logs").get("Contents"), "an object")
-    assert s3.get_object(Bucket="logs", Key=found["Key"])["Body"].read() == b"one\ntwo\n"
-
-
 def test_everything_is_there_after_a_restart(cluster, s3):
     make(s3, "kept")
     s3.put_object(Bucket="kept", Key="k", Body=b"kept")
