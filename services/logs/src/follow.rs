@@ -423,8 +423,8 @@ async fn forward_events(
     Ok(minutes)
 }
 
-/// Sends a subscriber's documents in order. One is dropped if the message log rejects it because too
-/// many are already queued for this subscriber. Other subscribers are unaffected.
+/// Sends a subscriber's documents in order. One is dropped if the message log rejects it because
+/// too many are already queued for this subscriber. Other subscribers are unaffected.
 async fn send(cx: &Context, parcel: &SubscriberBatch, is_slow: &AtomicBool) {
     for document in &parcel.documents {
         while let Err(error) = deliver_or_enqueue(cx, parcel, document, is_slow).await {

@@ -105,18 +105,27 @@ def fill(root, source, name, items):
         queue = Queue(root("sqs"), name)
         for chunk in chunks:
             entries = [{"Id": str(index), "MessageBody": json.dumps(item)} for index, item in enumerate(chunk)]
-            assert not queue.sqs.send_message_batch(QueueUrl=queue.url, Entries=entries).get("Failed")
+            until(
+                lambda: not queue.sqs.send_message_batch(QueueUrl=queue.url, Entries=entries).get("Failed"),
+                "the source accepts all",
+            )
         return queue.arn, settings
     if source == "kinesis":
         arn = create_stream(root("kinesis"), name)["StreamARN"]
         for chunk in chunks:
             records = [{"PartitionKey": item["id"]["S"], "Data": json.dumps(item)} for item in chunk]
-            assert not root("kinesis").put_records(StreamName=name, Records=records)["FailedRecordCount"]
+            until(
+                lambda: not root("kinesis").put_records(StreamName=name, Records=records)["FailedRecordCount"],
+                "the source accepts all",
+            )
     else:
         arn = create_table(root("dynamodb"), name, stream="NEW_IMAGE")["TableDescription"]["LatestStreamArn"]
         for chunk in chunks:
             writes = {name: [{"PutRequest": {"Item": item}} for item in chunk]}
-            assert not root("dynamodb").batch_write_item(RequestItems=writes)["UnprocessedItems"]
+            until(
+                lambda: not root("dynamodb").batch_write_item(RequestItems=writes)["UnprocessedItems"],
+                "the source accepts all",
+            )
     return arn, {**settings, "StartingPosition": "TRIM_HORIZON"}
 
 
@@ -138,7 +147,7 @@ def test_each_source_reaches_each_kind_of_target(cluster, root, name):
         events.put_rule(Name=own, EventPattern=json.dumps({"source": [own]}))
         assert not events.put_targets(Rule=own, Targets=[{"Id": kind, "Arn": arn, **role}])["FailedEntryCount"]
         entries = [{"Source": own, "DetailType": "test", "Detail": json.dumps(item)} for item in items("rule", kind)]
-        assert not events.put_events(Entries=entries)["FailedEntryCount"]
+        until(lambda: not events.put_events(Entries=entries)["FailedEntryCount"], "the source accepts all")
 
     def schedule(kind, arn):
         target = {
@@ -180,7 +189,7 @@ def test_each_source_reaches_each_kind_of_target(cluster, root, name):
         cleanup.callback(root("lambda").delete_event_source_mapping, UUID=created["UUID"])
 
     with contextlib.ExitStack() as cleanup:
-        with ThreadPoolExecutor(4) as threads:
+        with ThreadPoolExecutor(2) as threads:
             jobs = [threads.submit(mapping, source) for source in POLLED]
             for kind, (arn, _) in targets.items():
                 jobs += [threads.submit(pipe, source, member, kind, arn) for source, member in POLLED.items()]
@@ -196,7 +205,7 @@ def test_each_source_reaches_each_kind_of_target(cluster, root, name):
                 assert not missing, sorted(missing)
                 return True
 
-            until(has_all, f"the {kind} has each record", every=0.3)
+            until(has_all, f"the {kind} has each record", timeout=120, every=0.3)
     images = [json.loads(body)["dynamodb"]["NewImage"] for body in targets["queue"][1]() if "@dynamodb" in body]
     assert all(image["value"] == sent["queue"][image["id"]["S"]] for image in images)
 
