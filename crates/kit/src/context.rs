@@ -7,7 +7,7 @@ use hearth_core::custom_domains;
 use hearth_core::error::ErrorCode as CoreCode;
 use hearth_core::ids::AccountId;
 use hearth_core::names::{ClusterNames, UrlBuilder, host_name};
-use hearth_core::store::{DocumentQuery, Key, KeyPrefix};
+use hearth_core::store::{Document, DocumentQuery, Key, KeyPrefix, Page};
 use serde_json::{Map, Value};
 use time::OffsetDateTime;
 
@@ -153,8 +153,10 @@ impl Context {
         &self,
         name: &str,
     ) -> Result<Option<StoredDocument<T>>, Error> {
-        let found = self.get_all(&[name]).await?;
-        Ok(found.into_iter().next())
+        match self.get_untyped(T::KIND, &[name]).await?.pop() {
+            Some((key, document)) => Ok(Some(StoredDocument::read(key, document)?)),
+            None => Ok(None),
+        }
     }
 
     /// Reads the named documents that exist, in the order of the names.
@@ -162,27 +164,34 @@ impl Context {
         &self,
         names: &[&str],
     ) -> Result<Vec<StoredDocument<T>>, Error> {
-        let keys = names.iter().map(|name| Key::new(T::KIND, *name)).collect();
-        let mut found = Vec::new();
-        let mut query = DocumentQuery::Get(keys);
+        StoredDocument::read_all(self.get_untyped(T::KIND, names).await?)
+    }
+
+    /// The part of [`Self::get_all`] that is not compiled for each type of document.
+    async fn get_untyped(
+        &self,
+        kind: &str,
+        mut names: &[&str],
+    ) -> Result<Vec<(Key, Document)>, Error> {
+        let mut found: Vec<(Key, Document)> = Vec::new();
         loop {
-            let page = self.platform.documents(self.account(), query).await;
-            let page = page.map_err(unavailable)?;
-            for (key, document) in page.documents {
-                found.push(StoredDocument::read(key, document)?);
-            }
+            let keys = names.iter().map(|name| Key::new(kind, *name)).collect();
+            let page = self.query_documents(DocumentQuery::Get(keys)).await?;
+            found.extend(page.documents);
             // A page may not hold all requested documents if they are large, so continue after the
             // last name that was read.
-            let last = found
-                .last()
-                .map(|last: &StoredDocument<T>| last.name.as_str());
+            let last = found.last().map(|(key, _)| key.name.as_str());
             let read = last.and_then(|last| names.iter().position(|name| *name == last));
             let Some(read) = read.filter(|_| page.more) else {
                 return Ok(found);
             };
-            let rest = names[read + 1..].iter();
-            query = DocumentQuery::Get(rest.map(|name| Key::new(T::KIND, *name)).collect());
+            names = &names[read + 1..];
         }
+    }
+
+    async fn query_documents(&self, query: DocumentQuery) -> Result<Page, Error> {
+        let page = self.platform.documents(self.account(), query).await;
+        page.map_err(unavailable)
     }
 
     /// Returns a watched document from this node's mirror, without IO.
@@ -216,11 +225,8 @@ impl Context {
             after: after.map(str::to_owned),
             limit,
         };
-        let page = self.platform.documents(self.account(), query).await;
-        let page = page.map_err(unavailable)?;
-        let documents = page.documents.into_iter();
-        let found = documents.map(|(key, document)| StoredDocument::read(key, document));
-        Ok((found.collect::<Result<_, _>>()?, page.more))
+        let page = self.query_documents(query).await?;
+        Ok((StoredDocument::read_all(page.documents)?, page.more))
     }
 
     /// Visits all documents with names that start with `prefix`, in name order. Reads them in

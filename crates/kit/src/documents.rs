@@ -67,6 +67,15 @@ impl<T: DocumentType> StoredDocument<T> {
         })
     }
 
+    pub(crate) fn read_all(documents: Vec<(Key, Document)>) -> Result<Vec<Self>, Error> {
+        // A loop is a fraction of the code of `collect`, and this is compiled for each type.
+        let mut found = Vec::with_capacity(documents.len());
+        for (key, document) in documents {
+            found.push(Self::read(key, document)?);
+        }
+        Ok(found)
+    }
+
     fn key(&self) -> Key {
         Key::new(T::KIND, &self.name)
     }

@@ -6,7 +6,8 @@ use serde_json::{Error, Value};
 
 /// Returns the body of a document, and the text of its secret part if the type has secret members.
 pub(crate) fn split<T: DocumentType>(value: &T) -> Result<(JsonBody, Option<String>), Error> {
-    if T::SECRET.is_empty() {
+    // The condition is constant, so that the rest is compiled only for types with secret members.
+    if const { T::SECRET.is_empty() } {
         return Ok((JsonBody::from_value(value)?, None));
     }
     let (mut body, mut secret) = (serde_json::to_value(value)?, Value::Null);
@@ -24,7 +25,10 @@ pub(crate) fn join<T: DocumentType>(
     body: &JsonBody,
     secret: &mut Option<String>,
 ) -> Result<T, Error> {
-    let Some(secret) = secret.take_if(|_| !T::SECRET.is_empty()) else {
+    if const { T::SECRET.is_empty() } {
+        return body.read();
+    }
+    let Some(secret) = secret.take() else {
         return body.read();
     };
     let mut value: Value = body.read()?;

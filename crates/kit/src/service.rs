@@ -439,13 +439,13 @@ impl Service {
         I: Input + Send + 'static,
         F: for<'a> Handler<'a, I> + Copy + Send + Sync + 'static,
     {
-        let operation = self.operation_for_input::<I>();
+        let operation = self.operation_for_input(I::SHAPE);
         self.on_operation(operation, handler)
     }
 
-    /// Returns the operation that has this input type.
-    fn operation_for_input<I: Input>(&self) -> &'static str {
-        let takes = |one: &&Operation| one.input.is_some_and(|input| input.name == I::SHAPE);
+    /// Returns the operation that has this input shape.
+    fn operation_for_input(&self, shape: &str) -> &'static str {
+        let takes = |one: &&Operation| one.input.is_some_and(|input| input.name == shape);
         let operation = self.model.operations.iter().find(takes);
         operation
             .expect("the type is an input of the model: a test builds each service")
@@ -459,7 +459,7 @@ impl Service {
         I: Input + Send + 'static,
         F: for<'a> StreamHandler<'a, I> + Copy + Send + Sync + 'static,
     {
-        let operation = self.operation_for_input::<I>();
+        let operation = self.operation_for_input(I::SHAPE);
         let open: BoxedStreamHandler = Box::new(move |cx, members| {
             Box::pin(async move {
                 let input: I = members.into_input()?;
