@@ -4,9 +4,12 @@
 //! The simulation must be single-threaded, because a seed cannot reproduce the order in which
 //! threads finish. It therefore calls [`run_inline`], which applies to its whole process.
 
+use std::any::Any;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tokio::task::JoinError;
+use tokio::task::{JoinError, JoinHandle};
+
+type AnyOutput = Box<dyn Any + Send>;
 
 static INLINE: AtomicBool = AtomicBool::new(false);
 
@@ -27,7 +30,14 @@ pub async fn run<T: Send + 'static>(
     if INLINE.load(Ordering::Relaxed) {
         return Ok(work());
     }
-    tokio::task::spawn_blocking(work).await
+    let task = spawn(Box::new(move || -> AnyOutput { Box::new(work()) }));
+    let output = task.await?.downcast::<T>();
+    Ok(*output.expect("the output is that of the work"))
+}
+
+/// This is not generic, because tokio's task code is compiled again for each type of work.
+fn spawn(work: Box<dyn FnOnce() -> AnyOutput + Send>) -> JoinHandle<AnyOutput> {
+    tokio::task::spawn_blocking(work)
 }
 
 #[cfg(test)]

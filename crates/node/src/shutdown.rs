@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -84,10 +85,12 @@ impl Shutdown {
 
     /// Starts a task that this process owns. A panic of the task is logged and marks the node as
     /// failed. It does not terminate the process by itself.
-    pub fn spawn<F>(&self, name: &str, task: F)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
+    pub fn spawn(&self, name: &str, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed(name, Box::pin(task));
+    }
+
+    /// This is not generic, because tokio's task code is compiled again for each type of future.
+    fn spawn_boxed(&self, name: &str, task: BoxFuture<'static, ()>) {
         let guard = self.named(name);
         let (name, health) = (name.to_owned(), self.health.clone());
         tokio::spawn(async move {
