@@ -394,7 +394,6 @@ mod architecture {
         .into_iter()
         .filter(|place| {
             !place.starts_with("controller/src/raft/")
-                && !place.starts_with("controller/tests/raft")
                 && !place.starts_with("tests/tests/architecture.rs")
         })
         .collect();

@@ -2,7 +2,7 @@
 #![expect(
     clippy::disallowed_methods,
     unreachable_pub,
-    reason = "tests measure real time; this is a module of test binaries"
+    reason = "tests measure real time; this is a module of a test program"
 )]
 
 pub mod journal;

@@ -1,5 +1,5 @@
 //! The state machine that the consensus tests replicate, and a helper that waits for a condition.
-#![expect(unreachable_pub, reason = "this is a module of test binaries")]
+#![expect(unreachable_pub, reason = "this is a module of a test program")]
 
 use std::time::Duration;
 

@@ -1,10 +1,5 @@
 //! Contract tests that run against every blob store implementation, and tests specific to the local
 //! and the replicated store.
-#![expect(
-    clippy::unwrap_used,
-    clippy::tests_outside_test_module,
-    reason = "this whole file is a test"
-)]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -463,7 +458,7 @@ fn a_full_disk_keeps_nothing_of_the_blob() {
     }
     let dir = tempfile::tempdir().unwrap();
     let script = format!(
-        r#"mount -t tmpfs -o size=1m none "${SMALL_DIR}" && exec "$0" --exact child_on_a_small_disk"#
+        r#"mount -t tmpfs -o size=1m none "${SMALL_DIR}" && exec "$0" --exact blobs_contract::child_on_a_small_disk"#
     );
     let status = unshare()
         .args(["-rm", "sh", "-c", &script])

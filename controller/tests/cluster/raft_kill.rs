@@ -1,14 +1,6 @@
 //! Tests of `kill -9` on a real process in the middle of writing: all acknowledged commands must be
 //! there afterwards. The child is this test binary itself, run with an environment variable.
 //! SIGKILL keeps the page cache: power loss is not tested here.
-#![expect(
-    clippy::unwrap_used,
-    clippy::tests_outside_test_module,
-    reason = "this whole file is a test"
-)]
-
-#[path = "raft_support/journal.rs"]
-mod journal;
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -16,7 +8,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use hearth_controller::raft::{Consensus, Options};
-use journal::{Journal, until};
+
+use crate::raft_support::journal::{Journal, until};
 
 const CHILD_DIR: &str = "HEARTH_TEST_RAFT_KILL_DIR";
 const ROUNDS: usize = 6;
@@ -57,7 +50,7 @@ async fn child() {
 
 fn spawn(dir: &Path) -> Child {
     Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "child", "--nocapture"])
+        .args(["--exact", "raft_kill::child", "--nocapture"])
         .env(CHILD_DIR, dir)
         .stdout(Stdio::piped())
         .stderr(Stdio::inherit())

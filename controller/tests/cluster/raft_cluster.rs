@@ -1,13 +1,6 @@
 //! Tests of three Raft nodes in one process, on real sockets and real disks: replication,
 //! fail-over, forwarding, membership, snapshots and restarts. They replicate a trivial state
 //! machine.
-#![expect(
-    clippy::unwrap_used,
-    clippy::tests_outside_test_module,
-    reason = "this whole file is a test"
-)]
-
-mod raft_support;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,11 +11,12 @@ use hearth_controller::raft::{
     Consensus, MAX_COMMAND_BYTES, Machine, MemberStatus, MembershipError, Options, Progress,
     ProposeError, RestoreError, StateInstaller,
 };
-use raft_support::journal::{Journal, TIMEOUT, until};
-use raft_support::{Cluster, propose_until_applied, started};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
+
+use crate::raft_support::journal::{Journal, TIMEOUT, until};
+use crate::raft_support::{Cluster, propose_until_applied, started};
 
 /// The default of `request_timeout`. A proposal that waits in vain fails after this time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
