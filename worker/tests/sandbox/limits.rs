@@ -1,13 +1,11 @@
 //! The limits that programs in a native sandbox can see, on this host, as root. The programs look
 //! where they would look in a container.
 
-mod sandbox_support;
-
 #[cfg(test)]
 mod tests {
     use hearth_worker::sandbox::driver::{Driver, Mount};
 
-    use super::sandbox_support::*;
+    use crate::support::*;
 
     #[tokio::test]
     async fn a_program_sees_only_its_own_control_group_and_cannot_write() {

@@ -1,8 +1,6 @@
 //! The native driver over time: kill, freeze, CPU limits, death of the spawner, leaks and
 //! leftovers.
 
-mod sandbox_support;
-
 #[cfg(test)]
 mod tests {
     use std::fs;
@@ -13,7 +11,7 @@ mod tests {
     use hearth_worker::sandbox::native::NativeDriver;
     use nix::mount::MsFlags;
 
-    use super::sandbox_support::*;
+    use crate::support::*;
 
     /// Returns the processes of the host that run with this argument.
     fn processes_with(argument: &str) -> Vec<i32> {

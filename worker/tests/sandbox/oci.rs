@@ -1,8 +1,6 @@
 //! OCI runtimes as sandbox drivers, on this host, as root. The guarantees of the native driver hold
 //! with them too.
 
-mod sandbox_support;
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;
@@ -14,7 +12,7 @@ mod tests {
     use hearth_worker::sandbox::oci::{ExitSource, OciConfig, OciDriver};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    use super::sandbox_support::*;
+    use crate::support::*;
 
     struct Drivers {
         home: tempfile::TempDir,

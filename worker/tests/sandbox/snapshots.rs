@@ -1,8 +1,6 @@
 //! Snapshots of the native driver, with the real CRIU. They need root, and the pack `criu` in
 //! `target/runtimes`, which `make test` installs.
 
-mod sandbox_support;
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -16,7 +14,7 @@ mod tests {
     use tempfile::TempDir;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-    use crate::sandbox_support::{TestBench, finish};
+    use crate::support::{TestBench, finish};
 
     const BYTES_MAX: u64 = 48 << 20;
 

@@ -1,8 +1,6 @@
 //! The shared parts of the native driver's tests: a driver, a root built from the host's /usr, and
 //! functions that run a script.
 
-#![expect(dead_code, reason = "each test program uses a part of it")]
-
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};

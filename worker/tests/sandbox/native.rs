@@ -1,7 +1,5 @@
 //! The native driver on this host, as root: a function's view, its limits and its exit.
 
-mod sandbox_support;
-
 #[cfg(test)]
 mod tests {
     use std::net::TcpStream;
@@ -11,7 +9,7 @@ mod tests {
     use hearth_worker::sandbox::driver::{Driver, DriverError, ExitStatus, Mount};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    use super::sandbox_support::*;
+    use crate::support::*;
 
     #[tokio::test]
     async fn a_program_gets_exactly_its_environment_arguments_and_directory() {

@@ -2,8 +2,6 @@
 //! kernel of this host. The tests need root. Without root they print a notice and pass without
 //! testing anything.
 
-mod sandbox_support;
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -12,7 +10,7 @@ mod tests {
         Driver, DriverError, ExitStatus, Mount, SandboxSpec, StartedSandbox,
     };
 
-    use super::sandbox_support::*;
+    use crate::support::*;
 
     /// A stem cell that reports that it is ready, and then prints the data that it received.
     const STEM: &str = r#"

@@ -1,7 +1,5 @@
 //! A benchmark of sandbox start time. Run it by hand: `cargo test -p hearth-worker --test
-//! sandbox_bench -- --ignored --nocapture`.
-
-mod sandbox_support;
+//! sandbox bench:: -- --ignored --nocapture`.
 
 #[cfg(test)]
 mod tests {
@@ -9,7 +7,7 @@ mod tests {
 
     use hearth_worker::sandbox::driver::Driver;
 
-    use super::sandbox_support::*;
+    use crate::support::*;
 
     #[tokio::test]
     #[ignore = "a measurement"]
