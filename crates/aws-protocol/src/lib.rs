@@ -24,6 +24,7 @@ pub mod cors;
 mod enumeration;
 pub mod error;
 pub mod event_stream;
+mod member_value;
 pub mod model;
 pub mod other_service;
 pub mod pattern;
@@ -41,4 +42,5 @@ pub mod xml;
 
 pub use enumeration::in_hash_set_order;
 pub use error::{ApiError, ErrorCode, FailureCause};
+pub use member_value::from_member;
 pub use types::{Blob, Timestamp};

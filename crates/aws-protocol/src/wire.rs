@@ -11,7 +11,7 @@ use crate::protocol::{json, query, rest_json, rpc_cbor};
 use crate::router::{self, Label};
 use crate::shape::Shape;
 use crate::validate::{self, Violation};
-use crate::{cbor, codes};
+use crate::{cbor, codes, from_member};
 
 /// The operation of a request, and the labels of its path.
 #[derive(Clone, Debug)]
@@ -59,7 +59,7 @@ impl InputMembers {
     /// # Errors
     /// A member has the wrong type.
     pub fn into_input<T: Input>(self) -> Result<T, ApiError> {
-        let mut input: T = serde_json::from_value(Value::Object(self.named))
+        let mut input: T = from_member(Value::Object(self.named))
             .map_err(|error| ApiError::serialization(error.to_string()))?;
         if let Some(payload) = self.payload {
             input.set_payload(payload);

@@ -18,7 +18,7 @@ pub struct InputWithMembers<T> {
 impl<'de, T: DeserializeOwned> Deserialize<'de> for InputWithMembers<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let members = Map::deserialize(deserializer)?;
-        let input = serde_json::from_value(Value::Object(members.clone()));
+        let input = hearth_aws_protocol::from_member(Value::Object(members.clone()));
         Ok(Self {
             input: input.map_err(D::Error::custom)?,
             members,

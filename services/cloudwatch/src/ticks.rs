@@ -121,7 +121,7 @@ impl MonitoredAlarm {
             return None;
         }
         let members = Value::Object(found.value.members.clone());
-        let input: PutMetricAlarmInput = serde_json::from_value(members)
+        let input: PutMetricAlarmInput = hearth_aws_protocol::from_member(members)
             .inspect_err(|error| warn!(alarm = %found.name, %error, "an alarm cannot be read"))
             .ok()?;
         Some(Self {

@@ -18,7 +18,7 @@ pub(crate) type JsonObject = Map<String, Value>;
 pub(crate) fn read_setting<T: DeserializeOwned + Default>(settings: &JsonObject, name: &str) -> T {
     let part = settings.get(name).cloned();
     // Harmless: settings are validated against the API model before they are stored.
-    let part = part.and_then(|part| serde_json::from_value(part).ok());
+    let part = part.and_then(|part| hearth_aws_protocol::from_member(part).ok());
     part.unwrap_or_default()
 }
 

@@ -387,8 +387,9 @@ pub(crate) async fn describe_connection(
 fn auth_response(shown: &Value) -> ConnectionAuthResponseParameters {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     // Harmless: absent parameters are null, and the others were stored from this type.
-    let http =
-        |value: &Value| serde_json::from_value::<ConnectionHttpParameters>(value.clone()).ok();
+    let http = |value: &Value| {
+        hearth_aws_protocol::from_member::<ConnectionHttpParameters>(value.clone()).ok()
+    };
     let basic = &shown["BasicAuthParameters"];
     let key = &shown["ApiKeyAuthParameters"];
     let oauth = &shown["OAuthParameters"];

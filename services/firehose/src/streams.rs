@@ -75,7 +75,7 @@ pub(crate) async fn create(
         destination,
     };
     let request = members.get("Tags").cloned().unwrap_or_default();
-    let tags = serde_json::from_value::<Option<Vec<Tag>>>(request);
+    let tags = hearth_aws_protocol::from_member::<Option<Vec<Tag>>>(request);
     let tags = TAGS.create(tags.map_err(|error| invalid(error.to_string()))?)?;
     let mut plan = cx.plan();
     let too_many = Error::new(

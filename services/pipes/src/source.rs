@@ -153,6 +153,6 @@ pub(crate) fn updated(
         }
         all.insert(name, value);
     }
-    let read = serde_json::from_value(all.into());
+    let read = hearth_aws_protocol::from_member(all.into());
     read.map_err(|error| invalid(error.to_string()))
 }
