@@ -9,11 +9,11 @@ import urllib.request
 
 from chart import client, is_listening, run, until
 from support.album import FOLDER
-from support.sdks import install_sam
+from support.tools import SAM, venv
 
 
 def with_sam(env):
-    return {**env, "PATH": f"{install_sam().parent}:{env['PATH']}", "SAM_CLI_TELEMETRY": "0"}
+    return {**env, "PATH": f"{venv(SAM) / 'bin'}:{env['PATH']}", "SAM_CLI_TELEMETRY": "0"}
 
 
 class Album:

@@ -9,9 +9,9 @@ import urllib.request
 
 import pytest
 
+from e2e.cloudformation.test_deployment_tools import test_custom_resources_of_cdk
 from e2e.cloudformation.test_stack_updates import BASE, FIRST, SECOND, template
-from e2e.sdks.conftest import env
-from e2e.sdks.test_tools import SAM, node_tools, test_custom_resources_of_cdk, test_sam, venv
+from e2e.sdks.test_tools import test_sam
 from e2e.storage.test_embedded import (
     test_a_page_may_send_what_the_rules_of_the_bucket_allow,
 )
@@ -39,12 +39,14 @@ from support.harness import Cluster
 from support.principals import allow, create_user, deny, error_of
 from support.stack_cases import CASES
 from support.stacks import Services, Stack, create_shared
+from support.tools import SAM, node_modules, venv
 
 
 @pytest.fixture(scope="module")
-def cluster(hosts, node_tools, tmp_path_factory):
+def cluster(hosts, tmp_path_factory):
     # The hosts cannot reach a package registry.
     venv(SAM)
+    node_modules("cdk")
     options = f'[gateway]\ns3_events_token = "of-the-server"\n[gateway.endpoints.s3]\n{ENDPOINT}'
     with hosts.inside("A"):
         with Cluster(tmp_path_factory.mktemp("cluster"), options=options) as cluster:

@@ -1,5 +1,6 @@
 """Builds and runs the programs in tests/sdk."""
 
+import os
 import shutil
 import subprocess
 
@@ -8,7 +9,6 @@ import pytest
 from support.harness import ROOT
 
 SOURCES, OUT = ROOT / "tests" / "sdk", ROOT / "target" / "sdk"
-SAM = "aws-sam-cli==1.170.0"
 NODE = 20  # what the SDK for JavaScript asks for
 PROGRAM_SECONDS, BUILD_SECONDS = 600, 3000
 APP = """
@@ -63,16 +63,16 @@ def run(command, seconds, **members):
     return done.stdout
 
 
-def install_sam():
-    """Returns the path of SAM CLI. It has Python packages of its own, as it needs another boto3 than the tests."""
-    out = OUT / "sam"
-    stamp = out / ".installed"
-    if not stamp.exists() or stamp.read_text() != SAM:
-        shutil.rmtree(out, ignore_errors=True)
-        run(["/usr/bin/python3", "-m", "venv", out], BUILD_SECONDS)
-        run([out / "bin/pip", "install", "-q", "--disable-pip-version-check", SAM], BUILD_SECONDS)
-        stamp.write_text(SAM)
-    return out / "bin/sam"
+def client_env(cluster):
+    """The environment of a user of the SDKs, without this host's AWS configuration."""
+    env = {name: value for name, value in cluster.env().items() if name not in ("AWS_PROFILE", "AWS_SESSION_TOKEN")}
+    return {
+        **env,
+        "AWS_REGION": env["AWS_DEFAULT_REGION"],
+        "AWS_EC2_METADATA_DISABLED": "true",
+        "AWS_CONFIG_FILE": os.devnull,
+        "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
+    }
 
 
 def needed(*programs):

@@ -1,11 +1,9 @@
 """Fixtures that the tests of SDKs and deployment tools share."""
 
-import os
-
 import pytest
 
 from support.harness import zipped
-from support.sdks import PACKAGES
+from support.sdks import PACKAGES, client_env
 
 
 @pytest.fixture(scope="module")
@@ -14,12 +12,4 @@ def env(cluster, tmp_path_factory):
     zips = tmp_path_factory.mktemp("zips")
     for name, files in PACKAGES.items():
         (zips / f"{name}.zip").write_bytes(zipped(files))
-    env = {name: value for name, value in cluster.env().items() if name not in ("AWS_PROFILE", "AWS_SESSION_TOKEN")}
-    return {
-        **env,
-        "AWS_REGION": env["AWS_DEFAULT_REGION"],
-        "AWS_EC2_METADATA_DISABLED": "true",
-        "HEARTH_SDK_ZIPS": str(zips),
-        "AWS_CONFIG_FILE": os.devnull,
-        "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
-    }
+    return {**client_env(cluster), "HEARTH_SDK_ZIPS": str(zips)}

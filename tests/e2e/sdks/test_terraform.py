@@ -2,103 +2,18 @@
 without a change is the check that documents are as AWS's."""
 
 import json
-import os
-import shutil
-import subprocess
 import urllib.request
 
 import pytest
 
-from support.harness import ROOT, Cluster, invoke, log_messages, until, zipped
-from support.stand_in import StandIn
-
-EXAMPLE = ROOT / "examples" / "terraform"
-MEMBERS = ROOT / "tests" / "sdk" / "terraform" / "members.tf"
-APIS = ROOT / "tests" / "sdk" / "terraform" / "apis.tf"
-WATCHED = ROOT / "tests" / "sdk" / "terraform" / "watched.tf"
-STORAGE = ROOT / "tests" / "sdk" / "terraform" / "storage.tf"
-# A folder as `terraform providers mirror` creates it. Without one, `terraform init` downloads the provider.
-MIRROR = os.environ.get("HEARTH_TERRAFORM_MIRROR")
-PLUGIN_CACHE = ROOT / "target" / "sdk" / "terraform-plugins"
-SECONDS = 600
-
-
-@pytest.fixture(scope="module")
-def services(tmp_path_factory):
-    assert shutil.which("terraform"), "terraform is not on PATH: `make test SUITE=sdks` installs it"
-    stand_in = StandIn(tmp_path_factory.mktemp("services"))
-    yield stand_in
-    stand_in.stop()
+from support.harness import Cluster, invoke, log_messages, until
+from support.tools import TERRAFORM_EXAMPLE, Terraform
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory, services):
     with Cluster(tmp_path_factory.mktemp("terraform"), options=services.options()) as cluster:
         yield cluster
-
-
-class Terraform:
-    """A copy of the example, and the command in it."""
-
-    def __init__(self, cluster, services, directory):
-        self.directory = directory / "module"
-        shutil.copytree(EXAMPLE, self.directory, ignore=shutil.ignore_patterns(".terraform*", "*.tfstate*", "*.zip"))
-        settings = directory / "settings.tfrc"
-        if MIRROR:
-            settings.write_text(f'provider_installation {{\n  filesystem_mirror {{\n    path = "{MIRROR}"\n  }}\n}}\n')
-        else:
-            PLUGIN_CACHE.mkdir(parents=True, exist_ok=True)
-            # Each test starts without a lock file, and Terraform would then ignore its cache.
-            settings.write_text(
-                f'plugin_cache_dir = "{PLUGIN_CACHE}"\nplugin_cache_may_break_dependency_lock_file = true\n'
-            )
-        variables = {"endpoint": cluster.info["endpoint"], "queues": services.url}
-        kept = {
-            name: value
-            for name, value in cluster.env().items()
-            if not name.startswith(("TF_", "AWS_ENDPOINT", "AWS_PROFILE"))
-        }
-        self.env = {
-            **kept,
-            **{f"TF_VAR_{name}": value for name, value in variables.items()},
-            "TF_CLI_CONFIG_FILE": str(settings),
-            "TF_IN_AUTOMATION": "1",
-            "CHECKPOINT_DISABLE": "1",
-            "AWS_EC2_METADATA_DISABLED": "true",
-            "AWS_CONFIG_FILE": os.devnull,
-            "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
-        }
-        self.pack((EXAMPLE / "function" / "app.py").read_text())
-        (self.directory / "layer.zip").write_bytes(
-            zipped({"python/words.py": (EXAMPLE / "layer/python/words.py").read_text()})
-        )
-
-    def pack(self, code):
-        (self.directory / "function.zip").write_bytes(zipped({"app.py": code}))
-
-    def __call__(self, *words, expected=0):
-        done = subprocess.run(
-            ["terraform", *words], cwd=self.directory, env=self.env, capture_output=True, text=True, timeout=SECONDS
-        )
-        if done.returncode != expected:
-            pytest.fail(
-                f"terraform {' '.join(words)} ended with {done.returncode}:\n{done.stdout}{done.stderr}", pytrace=False
-            )
-        return done.stdout
-
-    def apply(self):
-        return self("apply", "-auto-approve", "-input=false", "-no-color")
-
-    def is_settled(self):
-        """A plan that has something to do ends with 2."""
-        self("plan", "-detailed-exitcode", "-input=false", "-no-color")
-
-
-@pytest.fixture
-def terraform(cluster, services, tmp_path):
-    terraform = Terraform(cluster, services, tmp_path)
-    terraform("init", "-input=false", "-no-color")
-    return terraform
 
 
 def opened(url):
@@ -123,18 +38,17 @@ def left(cluster, name):
     return [document for document in documents if name in str(document)]
 
 
-def test_members_can_be_set_and_removed(terraform):
-    provider = (EXAMPLE / "main.tf").read_text().split('resource "')[0]
-    (terraform.directory / "main.tf").write_text(provider + MEMBERS.read_text())
-    (terraform.directory / "queue.tf").unlink()
-    for has_all in "true", "false":
-        terraform.env["TF_VAR_all"] = has_all
-        terraform.apply()
-        terraform.is_settled()
+def test_members_can_be_removed(cluster, tmp_path):
+    terraform = Terraform(cluster, tmp_path, "members.tf")
+    terraform.apply()
+    terraform.env["TF_VAR_all"] = "false"
+    terraform.apply()
+    terraform.is_settled()
 
 
-def test_the_example_is_created_changed_taken_over_and_destroyed(cluster, services, terraform):
-    client = cluster.client()
+def test_the_example_is_created_changed_taken_over_and_destroyed(cluster, services, tmp_path):
+    client, terraform = cluster.client(), Terraform(cluster, tmp_path)
+    terraform.env["TF_VAR_queues"] = services.url
     terraform.apply()
     terraform.is_settled()
     url = terraform("output", "-raw", "url")
@@ -146,7 +60,7 @@ def test_the_example_is_created_changed_taken_over_and_destroyed(cluster, servic
     until(lambda: messages(cluster, "/aws/lambda/hello", "ORDER") == ["ORDER tea\n"], "the order is read")
 
     # Code and environment at once: one version more, to which the alias goes.
-    terraform.pack((EXAMPLE / "function" / "app.py").read_text().replace('"said"', '"sung"'))
+    terraform.pack((TERRAFORM_EXAMPLE / "function" / "app.py").read_text().replace('"said"', '"sung"'))
     terraform.env["TF_VAR_greeting"] = "Welcome"
     terraform.apply()
     terraform.is_settled()
@@ -170,9 +84,8 @@ def test_the_example_is_created_changed_taken_over_and_destroyed(cluster, servic
     assert left(cluster, "hello") == []
 
 
-def test_apis_and_a_stack_are_created_changed_and_destroyed(terraform):
-    (terraform.directory / "main.tf").write_text(APIS.read_text())
-    (terraform.directory / "queue.tf").unlink()
+def test_apis_and_a_stack_are_created_changed_and_destroyed(cluster, tmp_path):
+    terraform = Terraform(cluster, tmp_path, "apis.tf")
     for greeting in "hello", "hola":
         terraform.env["TF_VAR_greeting"] = greeting
         terraform.apply()
@@ -184,9 +97,8 @@ def test_apis_and_a_stack_are_created_changed_and_destroyed(terraform):
     terraform("destroy", "-auto-approve", "-input=false", "-no-color")
 
 
-def test_alarms_watch_a_function_in_a_vpc(cluster, terraform):
-    (terraform.directory / "main.tf").write_text(WATCHED.read_text())
-    (terraform.directory / "queue.tf").unlink()
+def test_alarms_watch_a_function_in_a_vpc(cluster, tmp_path):
+    terraform = Terraform(cluster, tmp_path, "watched.tf")
     terraform.pack("def handler(event, context):\n    raise ValueError('no tea')\n")
     cloudwatch = cluster.client(service="cloudwatch")
     for port in "5432", "443":
@@ -209,12 +121,9 @@ def test_alarms_watch_a_function_in_a_vpc(cluster, terraform):
     assert (alarms(), left(cluster, "watched")) == ([], [])
 
 
-def test_a_bucket_and_a_table_of_hearth_up_are_as_they_were_created(services, tmp_path):
+def test_a_bucket_and_a_table_of_hearth_up_are_as_they_were_created(tmp_path):
     with Cluster(tmp_path / "cluster") as cluster:
-        terraform = Terraform(cluster, services, tmp_path)
-        (terraform.directory / "main.tf").write_text(STORAGE.read_text())
-        (terraform.directory / "queue.tf").unlink()
-        terraform("init", "-input=false", "-no-color")
+        terraform = Terraform(cluster, tmp_path, "storage.tf")
         terraform.apply()
         terraform.is_settled()
         terraform("destroy", "-auto-approve", "-input=false", "-no-color")

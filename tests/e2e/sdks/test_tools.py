@@ -1,20 +1,15 @@
 """Deployment tools, unmodified, each with a starter project: deploy, change, remove. Their packages go to target/sdk/,
-pinned in tests/sdk/tools/ and below."""
+pinned in tests/sdk/ and in Python files."""
 
-import contextlib
 import json
 import os
-import shutil
-import signal
-import subprocess
-import urllib.request
+import re
 
-import pytest
+from support.harness import create, invoke, until
+from support.sdks import PACKAGES
+from support.tools import SAM, Project, left, node_modules, venv
 
-from support.harness import HEARTH, until
-from support.sdks import BUILD_SECONDS, OUT, PROGRAM_SECONDS, SOURCES, needed, run
-
-CHALICE, SAM, ZAPPA = "chalice==1.34.0", "aws-sam-cli==1.170.0", "zappa==0.63.0"
+CHALICE, ZAPPA = "chalice==1.34.0", "zappa==0.63.0"
 
 CDK = """
 const cdk = require("aws-cdk-lib");
@@ -28,26 +23,6 @@ const handler = new lambda.Function(stack, "Hello", {
   vpc: ec2.Vpc.fromLookup(stack, "Vpc", { isDefault: true }),
 });
 new apigateway.LambdaRestApi(stack, "Api", { handler });
-"""
-# Both constructs bring functions of CDK, which respond over HTTPS alone.
-CDK_CUSTOM = """
-const cdk = require("aws-cdk-lib");
-const s3 = require("aws-cdk-lib/aws-s3");
-const custom = require("aws-cdk-lib/custom-resources");
-const stack = new cdk.Stack(new cdk.App(), process.env.STACK);
-const bucket = new s3.Bucket(stack, "Bucket", { autoDeleteObjects: true, removalPolicy: cdk.RemovalPolicy.DESTROY });
-const call = (action, parameters) => ({
-  service: "SSM", action, parameters: { Name: `/${process.env.STACK}`, ...parameters },
-  physicalResourceId: custom.PhysicalResourceId.of("parameter"),
-});
-const parameter = new custom.AwsCustomResource(stack, "Parameter", {
-  onCreate: call("putParameter", { Value: "made", Type: "String" }),
-  onDelete: call("deleteParameter"),
-  policy: custom.AwsCustomResourcePolicy.fromSdkCalls({ resources: custom.AwsCustomResourcePolicy.ANY_RESOURCE }),
-  installLatestAwsSdk: false,
-});
-new cdk.CfnOutput(stack, "Name", { value: bucket.bucketName });
-new cdk.CfnOutput(stack, "Version", { value: parameter.getResponseField("Version") });
 """
 SERVERLESS = """
 service: {name}
@@ -69,95 +44,9 @@ def app(environ, start_response):
 """
 
 
-@pytest.fixture(scope="module")
-def node_tools():
-    """The folder of the tools' programs."""
-    needed("node", "npm")
-    out = OUT / "tools"
-    out.mkdir(parents=True, exist_ok=True)
-    lock = (SOURCES / "tools" / "package-lock.json").read_bytes()
-    stamp = out / ".installed"
-    if not stamp.exists() or stamp.read_bytes() != lock:
-        for source in (SOURCES / "tools").iterdir():
-            shutil.copy(source, out)
-        run(["npm", "ci", "--no-audit", "--no-fund"], BUILD_SECONDS, cwd=out)
-        stamp.write_bytes(lock)
-    return out / "node_modules"
-
-
-def venv(package):
-    """The folder of the programs of a Python package with its own environment."""
-    out = OUT / package.split("==")[0]
-    stamp = out / ".installed"
-    if not stamp.exists() or stamp.read_text() != package:
-        shutil.rmtree(out, ignore_errors=True)
-        run(["/usr/bin/python3", "-m", "venv", out], BUILD_SECONDS)
-        run([out / "bin/pip", "install", "-q", "--disable-pip-version-check", package], BUILD_SECONDS)
-        stamp.write_text(package)
-    return out
-
-
-class Project:
-    """A starter project in a folder, and the environment that its tool runs in."""
-
-    def __init__(self, folder, env, cluster, **more):
-        self.folder, self.cluster = folder, cluster
-        self.env = {**env, "HOME": str(folder), "CI": "1", **more}
-        self.prefix = []
-
-    def under_exec(self):
-        """Runs the tools with HTTPS, which the bucket of `cdk bootstrap` demands."""
-        self.prefix = [HEARTH, "exec", "--data-dir", self.cluster.data, "--"]
-        return self
-
-    def tell(self, *command, **options):
-        return run(
-            [str(word) for word in (*self.prefix, *command)], PROGRAM_SECONDS, cwd=self.folder, env=self.env, **options
-        )
-
-    @contextlib.contextmanager
-    def watching(self, *command, ready):
-        """Runs a tool that deploys each change. It has begun to watch when it prints `ready`."""
-        log = self.folder.parent / f"{self.folder.name}-watch.log"
-        with log.open("w") as out:
-            tool = subprocess.Popen(
-                [str(word) for word in (*self.prefix, *command)],
-                cwd=self.folder,
-                env=self.env,
-                stdout=out,
-                stderr=out,
-                stdin=subprocess.DEVNULL,
-                start_new_session=True,
-            )
-        try:
-            until(lambda: tool.poll() is not None or ready in log.read_text(), f"{log} has {ready}", PROGRAM_SECONDS)
-            assert tool.poll() is None, log.read_text()
-            yield
-        finally:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(tool.pid, signal.SIGKILL)
-            tool.wait()
-
-    def get(self, url):
-        """Asks an API by its own name. AWS's names lead elsewhere, so the request goes to the cluster."""
-        host, _, path = url.removeprefix("https://").partition("/")
-        request = urllib.request.Request(f"{self.cluster.info['endpoint']}/{path}", headers={"Host": host})
-        with urllib.request.urlopen(request, timeout=60) as response:
-            return response.read().decode()
-
-    def answers(self, url, text):
-        until(lambda: text in self.get(url), f"{url} answers {text}")
-
-
-def left(cluster, name):
-    return [
-        one["FunctionName"] for one in cluster.client().list_functions()["Functions"] if name in one["FunctionName"]
-    ]
-
-
-def test_sam(env, cluster, name, tmp_path):
+def test_sam(cluster, name, tmp_path):
     home = venv(SAM)
-    sam, project = home / "bin/sam", Project(tmp_path, env, cluster, SAM_CLI_TELEMETRY="0")
+    sam, project = home / "bin/sam", Project(tmp_path, cluster)
     # Without a location, the tool would fetch the same starter project from the internet.
     starter = next(home.glob("lib/*/site-packages/samcli/lib/init/templates/cookiecutter-aws-sam-hello-python"))
     choices = {"project_name": name, "runtime": "python3.11", "architectures": {"value": ["x86_64"]}}
@@ -189,8 +78,8 @@ def test_sam(env, cluster, name, tmp_path):
     assert not left(cluster, name)
 
 
-def test_sam_deletes_nested_stacks(env, cluster, name, tmp_path):
-    sam, project = venv(SAM) / "bin/sam", Project(tmp_path, env, cluster, SAM_CLI_TELEMETRY="0")
+def test_sam_deletes_nested_stacks(cluster, name, tmp_path):
+    sam, project = venv(SAM) / "bin/sam", Project(tmp_path, cluster)
     (tmp_path / "child.yaml").write_text(
         f"Resources: {{Queue: {{Type: AWS::SQS::Queue, Properties: {{QueueName: {name}}}}}}}"
     )
@@ -213,15 +102,30 @@ def test_sam_deletes_nested_stacks(env, cluster, name, tmp_path):
     assert not queues()
 
 
-def test_cdk(node_tools, env, cluster, name, tmp_path):
+def test_sam_shows_logs(cluster, name, tmp_path):
+    client = cluster.client()
+    create(client, name, PACKAGES["app"])
+    invoke(client, name, {})
+    sam, project = venv(SAM) / "bin/sam", Project(tmp_path, cluster)
+
+    def shown(*words):
+        return project.tell(sam, "logs", "--cw-log-group", f"/aws/lambda/{name}", *words)
+
+    # What is still on its way to a worker's disk may miss in the first response.
+    until(lambda: re.search("START RequestId.*handling.*REPORT RequestId", shown(), re.DOTALL), "the function's lines")
+    output = shown("--filter", "handling")
+    assert "handling" in output and "RequestId" not in output
+
+
+def test_cdk(cluster, name, tmp_path):
     (tmp_path / "code").mkdir()
     code = tmp_path / "code" / "app.py"
     code.write_text(HELLO)
     (tmp_path / "app.js").write_text(CDK)
     (tmp_path / "cdk.json").write_text(json.dumps({"app": "node app.js", "watch": {"include": ["code/**"]}}))
-    (tmp_path / "node_modules").symlink_to(node_tools)
-    project = Project(tmp_path, env, cluster, STACK=name, CDK_DISABLE_VERSION_CHECK="1").under_exec()
-    cdk = node_tools / ".bin" / "cdk"
+    (tmp_path / "node_modules").symlink_to(node_modules("cdk"))
+    project = Project(tmp_path, cluster, STACK=name).under_exec()
+    cdk = node_modules("cdk") / ".bin" / "cdk"
     project.tell(cdk, "bootstrap")
 
     def deployed():
@@ -240,31 +144,12 @@ def test_cdk(node_tools, env, cluster, name, tmp_path):
     assert not left(cluster, name)
 
 
-def test_custom_resources_of_cdk(node_tools, env, cluster, name, tmp_path):
-    (tmp_path / "app.js").write_text(CDK_CUSTOM)
-    (tmp_path / "cdk.json").write_text(json.dumps({"app": "node app.js"}))
-    (tmp_path / "node_modules").symlink_to(node_tools)
-    project = Project(tmp_path, env, cluster, STACK=name, CDK_DISABLE_VERSION_CHECK="1").under_exec()
-    cdk = node_tools / ".bin" / "cdk"
-    project.tell(cdk, "bootstrap")
-    project.tell(cdk, "deploy", "--require-approval", "never", "--outputs-file", "out.json")
-    outputs = json.loads((tmp_path / "out.json").read_text())[name]
-    assert outputs["Version"] == "1"
-    parameters, files = cluster.client(service="ssm"), cluster.client(service="s3")
-    assert parameters.get_parameter(Name=f"/{name}")["Parameter"]["Value"] == "made"
-    # The bucket can be deleted once a function of CDK has emptied it.
-    files.put_object(Bucket=outputs["Name"], Key="a/b", Body=b"x")
-    project.tell(cdk, "destroy", "--force")
-    assert outputs["Name"] not in [bucket["Name"] for bucket in files.list_buckets()["Buckets"]]
-    assert not parameters.get_parameters(Names=[f"/{name}"])["Parameters"]
-
-
-def test_serverless_framework(node_tools, env, cluster, name, tmp_path):
+def test_serverless_framework(cluster, name, tmp_path):
     (tmp_path / "serverless.yml").write_text(SERVERLESS.format(name=name))
     code = tmp_path / "app.py"
     code.write_text(HELLO)
-    project = Project(tmp_path, env, cluster, SLS_TELEMETRY_DISABLED="1")
-    osls = node_tools / ".bin" / "osls"
+    project = Project(tmp_path, cluster, SLS_TELEMETRY_DISABLED="1")
+    osls = node_modules("osls") / ".bin" / "osls"
     output = project.tell(osls, "deploy")
     url = next(word for word in output.split() if word.startswith("https://") and "execute-api" in word)
     project.answers(url, "hello")
@@ -277,10 +162,10 @@ def test_serverless_framework(node_tools, env, cluster, name, tmp_path):
     assert not left(cluster, name)
 
 
-def test_chalice(env, cluster, tmp_path):
+def test_chalice(cluster, tmp_path):
     chalice = venv(CHALICE) / "bin" / "chalice"
-    Project(tmp_path, env, cluster).tell(chalice, "new-project", "greeter")
-    project = Project(tmp_path / "greeter", env, cluster)
+    Project(tmp_path, cluster).tell(chalice, "new-project", "greeter")
+    project = Project(tmp_path / "greeter", cluster)
     project.tell(chalice, "deploy")
     url = project.tell(chalice, "url").strip()
     project.answers(url, "world")
@@ -292,20 +177,20 @@ def test_chalice(env, cluster, tmp_path):
     assert not left(cluster, "greeter")
 
 
-def test_zappa(env, cluster, tmp_path):
+def test_zappa(cluster, tmp_path):
     bin = venv(ZAPPA) / "bin"
     code = tmp_path / "app.py"
     code.write_text(WSGI)
     settings = {
         "app_function": "app.app",
-        "aws_region": env["AWS_REGION"],
+        "aws_region": cluster.info["region"],
         "project_name": "greeter-z",
         "runtime": "python3.11",
         "s3_bucket": "zappa-greeter",
         "touch": False,
     }
     (tmp_path / "zappa_settings.json").write_text(json.dumps({"dev": settings}))
-    project = Project(tmp_path, env, cluster, VIRTUAL_ENV=str(bin.parent), PATH=f"{bin}:{env['PATH']}")
+    project = Project(tmp_path, cluster, VIRTUAL_ENV=str(bin.parent), PATH=f"{bin}:{os.environ['PATH']}")
     output = project.tell(bin / "zappa", "deploy", "dev")
     url = next(word for word in output.split() if "execute-api" in word)
     project.answers(url, "hello")

@@ -1,7 +1,22 @@
-# Members that a function may have, all or none of them. The provider is that of examples/terraform/.
+# Members that a function may have, all or none of them.
+terraform {
+  required_providers {
+    aws = { source = "hashicorp/aws" }
+  }
+}
+variable "endpoint" {}
+provider "aws" {
+  endpoints {
+    lambda = var.endpoint
+    ec2    = var.endpoint
+    iam    = var.endpoint
+    sts    = var.endpoint
+  }
+}
 
 variable "all" {
-  type = bool
+  default = true
+  type    = bool
 }
 
 locals {

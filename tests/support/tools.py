@@ -1,0 +1,174 @@
+"""Installs and runs deployment tools. As a program, it installs SAM CLI and CDK ahead of their tests."""
+
+import contextlib
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import urllib.request
+
+import pytest
+
+from support.harness import HEARTH, ROOT, until, zipped
+from support.sdks import BUILD_SECONDS, NODE, OUT, PROGRAM_SECONDS, SOURCES, client_env, needed, run
+
+SAM = "aws-sam-cli==1.170.0"
+OFFLINE = {
+    "SAM_CLI_TELEMETRY": "0",
+    "CDK_DISABLE_VERSION_CHECK": "1",
+    "CDK_DISABLE_CLI_TELEMETRY": "true",
+    "CHECKPOINT_DISABLE": "1",
+}
+TERRAFORM_EXAMPLE = ROOT / "examples" / "terraform"
+# What scripts/tool installs.
+TOOLS = ROOT / "target" / "tools"
+# The folder of the executable of Terraform's provider for AWS.
+PROVIDER = os.environ.get("HEARTH_TERRAFORM_PROVIDER") or next(
+    TOOLS.glob("terraform-provider-aws/plugins/*/*/aws/*/*"), None
+)
+
+
+def node_modules(name):
+    """The folder of the packages that tests/sdk/NAME pins."""
+    needed("node", "npm")
+    version = run(["node", "--version"], 60).strip()
+    if int(version.lstrip("v").split(".")[0]) < NODE:
+        pytest.skip(f"node {version}, and {name} needs {NODE}")
+    out = OUT / name
+    lock = (SOURCES / name / "package-lock.json").read_bytes()
+    stamp = out / ".installed"
+    if not stamp.exists() or stamp.read_bytes() != lock:
+        shutil.copytree(SOURCES / name, out, dirs_exist_ok=True)
+        run(["npm", "ci", "--no-audit", "--no-fund"], BUILD_SECONDS, cwd=out)
+        stamp.write_bytes(lock)
+    return out / "node_modules"
+
+
+def venv(package):
+    """The folder of the programs of a Python package with its own environment."""
+    out = OUT / package.split("==")[0]
+    stamp = out / ".installed"
+    if not stamp.exists() or stamp.read_text() != package:
+        shutil.rmtree(out, ignore_errors=True)
+        run(["/usr/bin/python3", "-m", "venv", "--without-pip", out], BUILD_SECONDS)
+        # uv resolves the packages of SAM CLI many times faster than pip. `sam build` runs pip.
+        install = [sys.executable, "-m", "uv", "pip", "install", "--quiet", "--system-certs", "--python", out]
+        run([*install, package, "pip"], BUILD_SECONDS)
+        stamp.write_text(package)
+    return out
+
+
+class Project:
+    """A starter project in a folder, and the environment that its tool runs in."""
+
+    def __init__(self, folder, cluster, **more):
+        self.folder, self.cluster = folder, cluster
+        self.env = {**client_env(cluster), **OFFLINE, "HOME": str(folder), "CI": "1", **more}
+        # uv has compiled nothing, because a tool imports only a small part of its packages.
+        self.env.pop("PYTHONDONTWRITEBYTECODE", None)
+        self.prefix = []
+
+    def under_exec(self):
+        """Runs the tools with HTTPS, which the bucket of `cdk bootstrap` demands."""
+        self.prefix = [HEARTH, "exec", "--data-dir", self.cluster.data, "--"]
+        return self
+
+    def tell(self, *command, **options):
+        return run(
+            [str(word) for word in (*self.prefix, *command)], PROGRAM_SECONDS, cwd=self.folder, env=self.env, **options
+        )
+
+    @contextlib.contextmanager
+    def watching(self, *command, ready):
+        """Runs a tool that deploys each change. It has begun to watch when it prints `ready`."""
+        log = self.folder.parent / f"{self.folder.name}-watch.log"
+        with log.open("w") as out:
+            tool = subprocess.Popen(
+                [str(word) for word in (*self.prefix, *command)],
+                cwd=self.folder,
+                env=self.env,
+                stdout=out,
+                stderr=out,
+                stdin=subprocess.DEVNULL,
+                start_new_session=True,
+            )
+        try:
+            until(lambda: tool.poll() is not None or ready in log.read_text(), f"{log} has {ready}", PROGRAM_SECONDS)
+            assert tool.poll() is None, log.read_text()
+            yield
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(tool.pid, signal.SIGKILL)
+            tool.wait()
+
+    def get(self, url):
+        """Asks an API by its own name. AWS's names lead elsewhere, so the request goes to the cluster."""
+        host, _, path = url.removeprefix("https://").partition("/")
+        request = urllib.request.Request(f"{self.cluster.info['endpoint']}/{path}", headers={"Host": host})
+        with urllib.request.urlopen(request, timeout=60) as response:
+            return response.read().decode()
+
+    def answers(self, url, text):
+        until(lambda: text in self.get(url), f"{url} answers {text}")
+
+
+def left(cluster, name):
+    return [
+        one["FunctionName"] for one in cluster.client().list_functions()["Functions"] if name in one["FunctionName"]
+    ]
+
+
+class Terraform:
+    """A module, and the command in it. The module is examples/terraform, or a file of tests/sdk/terraform."""
+
+    def __init__(self, cluster, directory, file=None):
+        self.program = shutil.which("terraform") or shutil.which(TOOLS / "terraform" / "bin" / "terraform")
+        if not self.program or not PROVIDER:
+            pytest.skip(
+                "Terraform needs micromamba on PATH, or terraform and its provider for AWS in HEARTH_TERRAFORM_PROVIDER"
+            )
+        self.directory = directory / "module"
+        self.directory.mkdir()
+        for source in [SOURCES / "terraform" / file] if file else TERRAFORM_EXAMPLE.glob("*.tf"):
+            shutil.copy(source, self.directory)
+        settings = directory / "settings.tfrc"
+        # An override needs no `terraform init`, and saves each command the checksum of an executable of 1 GB.
+        settings.write_text(
+            f'provider_installation {{\n  dev_overrides {{\n    "hashicorp/aws" = "{PROVIDER}"\n  }}\n}}\n'
+        )
+        kept = {
+            name: value for name, value in client_env(cluster).items() if not name.startswith(("TF_", "AWS_ENDPOINT"))
+        }
+        self.env = {
+            **kept,
+            **OFFLINE,
+            "TF_VAR_endpoint": cluster.info["endpoint"],
+            "TF_CLI_CONFIG_FILE": str(settings),
+            "TF_IN_AUTOMATION": "1",
+            # Each command starts the provider several times, and each start builds all its schemas.
+            "GOGC": "400",
+        }
+        self.pack((TERRAFORM_EXAMPLE / "function" / "app.py").read_text())
+        words = (TERRAFORM_EXAMPLE / "layer/python/words.py").read_text()
+        (self.directory / "layer.zip").write_bytes(zipped({"python/words.py": words}))
+
+    def pack(self, code):
+        (self.directory / "function.zip").write_bytes(zipped({"app.py": code}))
+
+    def __call__(self, *words):
+        return run([self.program, *words], PROGRAM_SECONDS, cwd=self.directory, env=self.env)
+
+    def apply(self):
+        return self("apply", "-auto-approve", "-input=false", "-no-color")
+
+    def is_settled(self):
+        """A plan that has something to do exits with 2."""
+        self("plan", "-detailed-exitcode", "-input=false", "-no-color")
+
+
+if __name__ == "__main__":
+    venv(SAM)
+    # The test is skipped too, and reports the reason.
+    with contextlib.suppress(pytest.skip.Exception):
+        node_modules("cdk")
