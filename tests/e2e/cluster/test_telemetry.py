@@ -306,11 +306,7 @@ def test_server_errors_are_logged_with_their_cause_at_a_limited_rate(cluster, cl
 def test_a_runtime_installed_later_is_noticed(tmp_path):
     mine = tmp_path / "runtimes"
     mine.mkdir()
-    cluster = Cluster(tmp_path / "c")
-    command = cluster.command
-    cluster.command = lambda: [str(mine) if word == str(RUNTIMES) else word for word in command()]
-    cluster.start()
-    try:
+    with Cluster(tmp_path / "c", runtimes=mine) as cluster:
         client = cluster.client()
         create(client, "f", {"app.py": "def handler(e, c):\n    return e\n"}, wait=False)
 
@@ -320,6 +316,7 @@ def test_a_runtime_installed_later_is_noticed(tmp_path):
 
         document = until(failed, "failed")
         assert document["StateReasonCode"] == "InvalidRuntime"
+        assert "hearth runtime install python3.11" in document["StateReason"], document
         shutil.copytree(RUNTIMES / "python3.11", mine / ".copy", symlinks=True)
         (mine / ".copy").rename(mine / "python3.11")
         until(lambda: "runtimes of a worker changed" in cluster.output(), "the worker tells")
@@ -329,5 +326,3 @@ def test_a_runtime_installed_later_is_noticed(tmp_path):
         )
         active(client, "f")
         assert invoke(client, "f", 3)[1] == 3
-    finally:
-        cluster.stop()

@@ -11,7 +11,7 @@ import tempfile
 
 import pytest
 
-from support.harness import HEARTH, RUNTIMES, Cluster, create, invoke, run_hearth, until
+from support.harness import HEARTH, RUNTIMES, Cluster, active, create, invoke, run_hearth, zipped
 
 
 def refused(done, *texts):
@@ -253,13 +253,25 @@ def test_auth_any_takes_every_credential_and_twelve_digits_are_the_account(tmp_p
             theirs.invoke(FunctionName="f")
 
 
-def test_a_single_process_comes_back_with_its_functions(tmp_path):
+def test_a_single_process_comes_back_with_its_versions_layers_and_roles(tmp_path):
     with Cluster(tmp_path) as cluster:
         assert len({node["pid"] for node in cluster.info["nodes"]}) == 1
-        create(cluster.client(), "f", {"app.py": "def handler(e, c):\n    return e\n"})
+        client, iam = cluster.with_role().client(), cluster.client(service="iam")
+        [role] = iam.list_roles()["Roles"]
+        layer = client.publish_layer_version(LayerName="l", Content={"ZipFile": zipped({"python/lib.py": "VALUE = 7"})})
+        code = "import lib\ndef handler(e, c):\n    return [%r, c.function_version, lib.VALUE]\n"
+        create(client, "f", {"app.py": code % "one"}, Layers=[layer["LayerVersionArn"]], Publish=True)
+        client.create_alias(FunctionName="f", Name="live", FunctionVersion="1")
+        client.update_function_code(FunctionName="f", ZipFile=zipped({"app.py": code % "two"}), Publish=True)
+        active(client, "f")
         cluster.kill_everything()
         cluster.start()
-        assert invoke(cluster.client(), "f", 3)[1] == 3
+        client = cluster.client()
+        results = [invoke(client, "f", Qualifier=qualifier)[1] for qualifier in ("1", "2", "live", "$LATEST")]
+        assert results == [["one", "1", 7], ["two", "2", 7], ["one", "1", 7], ["two", "$LATEST", 7]]
+        stored = client.get_layer_version(LayerName="l", VersionNumber=1)
+        assert stored["Content"]["CodeSize"] == layer["Content"]["CodeSize"]
+        assert cluster.client(service="iam").list_roles()["Roles"] == [role]
         status = run_hearth("status", "--data-dir", tmp_path / "data", check=False)
         assert status.returncode == 0 and "worker" in status.stdout, status
 
@@ -268,18 +280,6 @@ def test_the_error_for_an_unknown_runtime_names_known_ones(tmp_path):
     done = run_hearth("runtime", "install", "cobol85", "--runtimes-dir", tmp_path, check=False)
     refused(done, "cobol85", "python3.11")
     assert "python3.11" in run_hearth("runtime", "list", "--runtimes-dir", RUNTIMES, check=False).stdout
-
-
-def test_a_cluster_without_the_runtime_says_what_to_do(tmp_path):
-    empty = tmp_path / "runtimes"
-    empty.mkdir()
-    with Cluster(tmp_path / "c", runtimes=empty) as cluster:
-        client = cluster.client()
-        create(client, "f", {"app.py": "x"}, wait=False)
-        failed = until(
-            lambda: (d := client.get_function_configuration(FunctionName="f"))["State"] == "Failed" and d, "Failed"
-        )
-        assert "hearth runtime install python3.11" in failed["StateReason"], failed
 
 
 class WithoutCgroups(Cluster):

@@ -8,7 +8,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from support.errors import code_of, refused
-from support.harness import ROOT, Cluster
+from support.harness import ROOT
 from support.iam import TRUST, document
 
 ACCOUNT = "000000000000"
@@ -232,16 +232,6 @@ def test_the_aws_cli_manages_roles(cluster, unique):
     assert aws("iam", "list-attached-role-policies", "--role-name", name)["AttachedPolicies"][0]["PolicyArn"] == BASIC
     aws("iam", "detach-role-policy", "--role-name", name, "--policy-arn", BASIC)
     aws("iam", "delete-role", "--role-name", name)
-
-
-def test_everybody_is_there_after_a_restart(tmp_path, unique):
-    with Cluster(tmp_path) as cluster:
-        iam = cluster.client(service="iam")
-        made = iam.create_role(RoleName=f"r-{unique}", AssumeRolePolicyDocument=TRUST)["Role"]
-        cluster.stop()
-        cluster.start()
-        found = cluster.client(service="iam", retries=5).get_role(RoleName=f"r-{unique}")["Role"]
-        assert (found["RoleId"], found["CreateDate"]) == (made["RoleId"], made["CreateDate"])
 
 
 def test_lists_that_are_whole_name_no_further_page(iam, unique):

@@ -213,14 +213,6 @@ def test_an_image_is_not_for_a_zip_function(client, function):
     assert refused(client.update_function_code, FunctionName="nobody", ImageUri="x").code == "ResourceNotFoundException"
 
 
-def test_tags_of_what_there_is_not(client):
-    arn = "arn:aws:lambda:us-east-1:000000000000:code-signing-config:csc-00000000000000000"
-    assert refused(client.list_tags, Resource=arn)[1:] == (
-        "ResourceNotFoundException",
-        "The resource you requested does not exist.",
-    )
-
-
 def test_tags_are_part_of_the_revision(client, function):
     def revision():
         return client.get_function_configuration(FunctionName=function)["RevisionId"]
@@ -270,6 +262,7 @@ def test_of_parallel_creations_of_a_name_one_wins(cluster, name):
             )
             return "made"
         except botocore.exceptions.ClientError as error:
+            assert error.response["Error"]["Code"] == "ResourceConflictException"
             return error.response["Error"]["Message"]
 
     with concurrent.futures.ThreadPoolExecutor(25) as pool:

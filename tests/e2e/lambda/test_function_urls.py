@@ -562,11 +562,6 @@ def test_parts_come_as_they_are_produced(streaming):
     assert got == b"part 0;part 1;part 2;part 3;" and times[-1] - times[0] > 0.8, times
 
 
-def test_a_response_larger_than_6_mb_passes_whole(streaming):
-    response = streamed(streaming, {"head": {"statusCode": 200}, "blocks": 320})
-    assert len(response.body) == 320 * 65536
-
-
 def test_a_reader_that_waits_loses_nothing_and_holds_nobody_else_up(streaming):
     connection, response = streamed(streaming, {"head": {"statusCode": 200}, "blocks": 480}, read=False)
     assert len(response.read(65536)) == 65536

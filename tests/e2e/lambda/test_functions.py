@@ -44,14 +44,6 @@ def test_create_returns_pending_and_becomes_active(client, name):
     assert got["Code"]["RepositoryType"] == "S3" and got["Code"]["Location"].startswith("http")
 
 
-def test_a_name_is_taken_once(client, name):
-    create(client, name, APP)
-    with pytest.raises(botocore.exceptions.ClientError) as error:
-        create(client, name, APP)
-    assert code_of(error) == "ResourceConflictException"
-    assert error.value.response["Error"]["Message"] == f"Function already exist: {name}"
-
-
 def test_an_update_during_the_creation_is_a_conflict(client, name):
     def refusal():
         # One that is active already is updated: another.

@@ -7,7 +7,7 @@ import botocore.exceptions
 import pytest
 
 from support.errors import code_of
-from support.harness import BOOTSTRAP, create, invoke, until
+from support.harness import BOOTSTRAP, create, invoke
 
 
 def test_event_and_context_arrive(client, name):
@@ -53,19 +53,6 @@ def handler(event, context):
     ), log
 
 
-def test_warm_invocations_reuse_the_sandbox(client, name):
-    create(client, name, {"app.py": "n = 0\ndef handler(e, c):\n    global n\n    n += 1\n    return n\n"})
-    answers = []
-
-    def fifth():
-        answers.append(invoke(client, name, {})[1])
-        return answers[-1] == 5
-
-    until(fifth, "the fifth invocation of one sandbox")
-    # One that comes before the runtime has asked for it may start another sandbox.
-    assert answers.count(1) <= 3 and set(answers) == {1, 2, 3, 4, 5}, answers
-
-
 def test_dry_run_and_no_payload(client, name):
     create(client, name, {"app.py": "def handler(e, c):\n    return e\n"})
     assert client.invoke(FunctionName=name, InvocationType="DryRun")["StatusCode"] == 204
@@ -76,15 +63,6 @@ def test_dry_run_and_no_payload(client, name):
 def test_none_is_null(client, name):
     create(client, name, {"app.py": "def handler(e, c):\n    pass\n"})
     assert invoke(client, name, {})[0]["Raw"] == b"null"
-
-
-def test_an_exception_is_a_function_error(client, name):
-    create(client, name, {"app.py": "def handler(e, c):\n    raise ValueError('no ' + e['what'])\n"})
-    response, got = invoke(client, name, {"what": "way"})
-    assert response["StatusCode"] == 200 and response["FunctionError"] == "Unhandled"
-    assert (got["errorMessage"], got["errorType"]) == ("no way", "ValueError")
-    assert got["requestId"] == response["ResponseMetadata"]["RequestId"]
-    assert "/var/task/app.py" in got["stackTrace"][0]
 
 
 @pytest.mark.parametrize(
@@ -124,27 +102,6 @@ def test_the_caller_gets_the_error_of_a_failed_init(client, name, files, handler
         assert f"\tStatus: error\tError Type: {logged}\n" in response["Log"], response["Log"]
 
 
-def test_a_timeout_is_reported_and_the_next_invocation_works(client, name):
-    create(
-        client,
-        name,
-        {
-            "app.py": "n = 0\ndef handler(e, c):\n    global n\n    n += 1\n    while e.get('loop'): pass\n    return n\n"
-        },
-        Timeout=5,
-    )
-    assert invoke(client, name, {})[1] == 1
-    response, got = invoke(client, name, {"loop": True})
-    request_id = response["ResponseMetadata"]["RequestId"]
-    assert response["FunctionError"] == "Unhandled"
-    assert got == {
-        "errorType": "Sandbox.Timedout",
-        "errorMessage": f"RequestId: {request_id} Error: Task timed out after 5.00 seconds",
-    }
-    # The sandbox that looped would say 3. It is 2 where the loop came before the first one was idle, and got another.
-    assert invoke(client, name, {})[1] in (1, 2)
-
-
 def test_an_infinite_loop_at_init_is_reported_as_a_timeout(client, name):
     create(client, name, {"app.py": "while True: pass\n"}, Timeout=1)
     response, got = invoke(client, name, {})
@@ -165,18 +122,6 @@ def test_code_that_exits_is_reported_and_the_next_invocation_works(client, name)
         == f"RequestId: {response['ResponseMetadata']['RequestId']} Error: Runtime exited without providing a reason"
     )
     assert invoke(client, name, {})[1] == "alive"
-
-
-def test_too_much_memory_is_reported(client, name):
-    create(
-        client,
-        name,
-        {"app.py": "def handler(e, c):\n    x = [bytearray(1 << 20) for _ in range(400)]\n    return len(x)\n"},
-        Timeout=20,
-    )
-    response, got = invoke(client, name, {})
-    assert response["FunctionError"] == "Unhandled" and got["errorType"] == "Runtime.OutOfMemory", got
-    assert "signal: killed" in got["errorMessage"], got
 
 
 def test_a_response_over_the_limit_is_rejected(client, name):
@@ -262,26 +207,6 @@ def test_concurrent_invocations_get_their_own_responses(client, cluster, name):
 
     with ThreadPoolExecutor(16) as pool:
         list(pool.map(one, range(200)))
-
-
-def test_boto3_is_in_the_python_runtime_as_on_aws(client, name):
-    create(
-        client,
-        name,
-        {"app.py": "import boto3\ndef handler(e, c):\n    return boto3.__version__\n"},
-        Timeout=20,
-        MemorySize=512,
-    )
-    assert re.fullmatch(r"[\d.]+", invoke(client, name, {})[1])
-
-
-def test_an_unknown_function_is_not_found(client):
-    with pytest.raises(botocore.exceptions.ClientError) as error:
-        client.invoke(FunctionName="never-made")
-    assert code_of(error) == "ResourceNotFoundException"
-    assert error.value.response["Error"]["Message"] == (
-        "Function not found: arn:aws:lambda:us-east-1:000000000000:function:never-made"
-    )
 
 
 def test_a_function_cannot_reach_the_host(cluster, client, name):

@@ -6,8 +6,6 @@ import json
 import os
 import urllib.request
 
-import pytest
-
 from support.errors import refused
 from support.harness import Cluster, active, create, invoke, zipped
 from support.layers import account, publish
@@ -283,23 +281,6 @@ def test_another_account_uses_a_layer_when_its_policy_says_so(tmp_path):
         assert refused(other.get_layer_version, **by_number) == denied
         assert invoke(other, "f", {"import": "lib"})[1] == "shared", "functions that have it keep it"
         assert refused(other.delete_layer_version, **by_number)[:2] == (403, "AccessDeniedException")
-
-
-@pytest.mark.parametrize("workers", [2])
-def test_layers_outlive_a_restart_of_everything(tmp_path, workers):
-    with Cluster(tmp_path, workers=workers) as cluster:
-        client = cluster.client(retries=8)
-        made = publish(client, "kept", {"python/lib.py": "VALUE = 7\n"})
-        create(client, "f", {"app.py": APP}, Layers=[made["LayerVersionArn"]])
-        assert invoke(client, "f", {"import": "lib"})[1] == 7
-        cluster.kill_everything()
-        cluster.start()
-        client = cluster.client(retries=8)
-        assert (
-            client.get_layer_version(LayerName="kept", VersionNumber=1)["Content"]["CodeSize"]
-            == made["Content"]["CodeSize"]
-        )
-        assert invoke(client, "f", {"import": "lib"})[1] == 7
 
 
 IN_S3 = """

@@ -211,7 +211,14 @@ def test_code_of_allowed_publishers_is_deployed_and_shown_as_theirs(tmp_path):
         active(client, "f")
 
 
-@pytest.mark.parametrize("kind", ["capacity-provider:p", "event-source-mapping:00000000-0000-4000-8000-000000000000"])
+@pytest.mark.parametrize(
+    "kind",
+    [
+        "code-signing-config:csc-00000000000000000",
+        "capacity-provider:p",
+        "event-source-mapping:00000000-0000-4000-8000-000000000000",
+    ],
+)
 def test_tags_of_what_there_is_not(client, kind):
     arn = f"arn:aws:lambda:us-east-1:000000000000:{kind}"
     assert refused(client.list_tags, Resource=arn) == (404, MISSING, "The resource you requested does not exist.")

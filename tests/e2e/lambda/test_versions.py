@@ -4,7 +4,7 @@ import base64
 import hashlib
 
 from support.errors import refused
-from support.harness import Cluster, active, create, invoke, until, zipped
+from support.harness import active, create, invoke, until, zipped
 from support.versions import app, arn, document, update
 
 
@@ -145,16 +145,3 @@ def test_code_storage_counts_every_version_and_functions_count_once(client, name
     assert used() == (size_before + size, count_before + 1)
     client.delete_function(FunctionName=name)
     assert used() == (size_before, count_before)
-
-
-def test_versions_and_their_code_outlive_a_restart_of_everything(tmp_path):
-    with Cluster(tmp_path, controllers=1, workers=1) as cluster:
-        create(cluster.client(), "f", app("one"))
-        cluster.client().publish_version(FunctionName="f")
-        update(cluster.client(), "f", "two", Publish=True)
-        cluster.client().create_alias(FunctionName="f", Name="live", FunctionVersion="1")
-        cluster.kill_everything()
-        cluster.start()
-        client = cluster.client()
-        got = [invoke(client, "f", Qualifier=q)[1][:2] for q in ("1", "2", "live")]
-        assert got == [["one", "1"], ["two", "2"], ["one", "1"]]
