@@ -128,12 +128,10 @@ def main(base):
     changed += output("git", "ls-files", "--others", "--exclude-standard", "-z")
     paths = changed.split("\0")[:-1]
     selection = select(paths, workspace())
-    sources = [ROOT / path for path in paths if path.endswith(".rs") and (ROOT / path).exists()]
     print(f"Files that differ from {base}: {len(paths)}", file=sys.stderr)
     print(f"filter={shlex.quote(' | '.join(sorted(selection.filters)))}")
     print(f"e2e=({shlex.join(sorted(selection.e2e))})")
     print(f"needs_simulation={'yes' if selection.simulation else ''}")
-    print(f"needs_doctests={'yes' if any('```' in file.read_text() for file in sources) else ''}")
 
 
 if __name__ == "__main__":

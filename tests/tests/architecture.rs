@@ -400,14 +400,11 @@ mod architecture {
         assert!(bad.is_empty(), "{}", bad.join("\n"));
     }
 
+    /// No suite runs doctests, because rustdoc would expand every crate once more.
     #[test]
-    fn crates_whose_examples_are_not_built_have_none() {
+    fn documentation_has_no_rust_examples() {
         let crates = crates().into_iter().map(|(dir, _)| dir);
         for name in crates.chain(["tests".to_owned()]) {
-            let manifest = std::fs::read_to_string(root().join(&name).join("Cargo.toml")).unwrap();
-            if !manifest.contains("doctest = false") {
-                continue;
-            }
             for (path, text) in sources(&name) {
                 let mut fences = text.lines().filter_map(|line| {
                     let line = line.trim_start();

@@ -17,34 +17,6 @@
 //!   there are too many bytes, and then the largest groups lose segments.
 //! - **Deleted events are not visible.** [`LogStore::delete_before`] hides events at once. Whole
 //!   segments are deleted later.
-//!
-//! ```
-//! # fn keep() -> Result<(), Box<dyn std::error::Error>> {
-//! use hearth_logstore::page::EventPosition;
-//! use hearth_logstore::selection::StreamSelection;
-//! use hearth_logstore::{LogStore, NewEvent, ReadQuery, StoreOptions};
-//! use hearth_node::NodeEnv;
-//!
-//! # let dir = tempfile::tempdir()?;
-//! let NodeEnv { clock, random, .. } = NodeEnv::system();
-//! let (store, mut writer) = LogStore::open(dir.path(), StoreOptions::default(), clock, random)?;
-//! let (account, group) = ("123456789012".parse()?, "/aws/lambda/f".parse()?);
-//! let event = NewEvent { timestamp_ms: 1_900_000_000_000, message: b"hello" };
-//! store.append(&account, &group, &"s".parse()?, &[event]);
-//! // A node runs `writer.run()` instead.
-//! writer.step();
-//! let query = ReadQuery {
-//!     streams: StreamSelection::All,
-//!     bounds: EventPosition::FIRST..EventPosition::LAST,
-//!     ingested_from_ms: 0,
-//!     is_ascending: true,
-//!     looked_at: 100,
-//! };
-//! assert_eq!(store.events(&account, &group, query).count(), 1);
-//! # Ok(())
-//! # }
-//! # keep().unwrap();
-//! ```
 
 mod active;
 mod error;
