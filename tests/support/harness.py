@@ -31,8 +31,11 @@ ROLE = "arn:aws:iam::000000000000:role/demo"
 
 
 def until(condition, what, timeout=60.0, every=0.02):
-    """The first true value of `condition()`; fails naming `what` when there is none in time."""
-    deadline = time.monotonic() + timeout
+    """The first true value of `condition()`; fails naming `what` when there is none in time.
+
+    The pause between two checks is `every` seconds, or an eighth of the wait so far, up to half a second. Checks cost CPU time."""
+    start = time.monotonic()
+    deadline = start + timeout
     last = None
     is_late = False
     while not is_late:
@@ -44,7 +47,7 @@ def until(condition, what, timeout=60.0, every=0.02):
                 return value
         except Exception as error:  # the last one is told below
             last = error
-        time.sleep(every)
+        time.sleep(every and max(every, min((time.monotonic() - start) / 8, 0.5)))
     raise AssertionError(f"not within {timeout} s: {what}; last error: {last!r}")
 
 
