@@ -117,8 +117,7 @@ pub(crate) fn json(value: Cbor, time: fn(Cbor) -> Option<Value>) -> Option<Value
 #[must_use]
 pub fn write(document: &Value, blob: &str) -> Vec<u8> {
     let mut out = Vec::new();
-    let written = ciborium::into_writer(&cbor(document, "", blob), &mut out);
-    debug_assert!(written.is_ok(), "a vector takes everything");
+    ciborium::into_writer(&cbor(document, "", blob), &mut out).expect("a vector accepts all bytes");
     out
 }
 

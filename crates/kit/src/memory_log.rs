@@ -116,8 +116,8 @@ impl InMemoryPlatform {
             lease: message.lease_id(),
             step: MessageStep::Redrive,
         });
-        let redriven = self.changed(changes.collect());
-        debug_assert!(redriven.is_ok(), "the log is in memory");
+        self.changed(changes.collect())
+            .expect("the log is in memory");
         let reasons = failed
             .into_iter()
             .filter_map(|message| match message.phase {

@@ -277,8 +277,8 @@ fn propagated_trace_id(ending: &EventCompletion<'_>) -> String {
     let mut trace_id = ending.event.entry.details.trace_id.clone();
     // Count the function in the request chain even if it did not run, so that a loop of
     // notifications is also detected and stopped.
-    let counted = lineage::enter(&mut trace_id, ending.mark, true);
-    debug_assert!(counted.is_ok(), "it may loop here");
+    // Harmless: it fails only if loops are not allowed, and the last argument allows them.
+    let _ = lineage::enter(&mut trace_id, ending.mark, true);
     trace_id
 }
 

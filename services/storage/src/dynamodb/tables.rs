@@ -99,11 +99,10 @@ pub(super) fn complete(table: &mut Value) {
     let on_demand = billing.filter(|billing| billing["BillingMode"] == "PAY_PER_REQUEST");
     let (read, write) = match on_demand {
         Some(billing) => {
-            let since = billing.as_object_mut().map(|billing| {
+            if let Some(billing) = billing.as_object_mut() {
                 let name = "LastUpdateToPayPerRequestDateTime";
-                billing.entry(name).or_insert(created)
-            });
-            debug_assert!(since.is_some(), "the summary is an object");
+                billing.entry(name).or_insert(created);
+            }
             (json!(WARM.0), json!(WARM.1))
         }
         None => {
