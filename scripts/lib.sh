@@ -51,7 +51,8 @@ script=scripts/${0##*/}
 
 # Cargo unifies features across the selected packages, so another selection would build most dependencies again.
 # All debug builds therefore select the whole workspace. Release builds leave out the simulation, which would distort measurements.
-build_debug() { run cargo build --locked --profile test --workspace --all-targets; }
+# shellcheck disable=SC2120 # the arguments are optional
+build_debug() { run cargo build --locked --profile test --workspace --all-targets "$@"; }
 build_release() { run cargo build --locked --release "${RELEASE_PACKAGES[@]}" --bins; }
 
 # Prints cargo's flag for PROFILE.
