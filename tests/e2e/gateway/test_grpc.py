@@ -202,11 +202,12 @@ def test_a_secret_is_rejected_in_clear_from_another_address(tmp_path):
     with namespaces.linked("g") as (machine, _), namespaces.inside(machine):
         with Cluster(tmp_path) as cluster:
             port = cluster.info["endpoint"].rsplit(":", 1)[1]
-            curl = ["curl", "-si", "--http2-prior-knowledge", "--noproxy", "*", "--data-binary", "@-", "-H"]
+            curl = ["curl", "-si", "--http2-prior-knowledge", "--noproxy", "*", "-X", "POST", "-H"]
             curl += ["content-type: application/grpc", "-H", f"authorization: {basic(root_keys(cluster))}"]
             curl += [f"http://127.0.0.1:{port}/hearth.v1.Functions/ListFunctions", "--interface"]
-            send = lambda ip: subprocess.run([*curl, ip], input=bytes(5), capture_output=True, timeout=60).stdout
-            assert b"grpc-status: 0" in send("127.0.0.1")
+            send = lambda *more: subprocess.run([*curl, *more], input=bytes(5), capture_output=True, timeout=60).stdout
+            assert b"grpc-status: 0" in send("127.0.0.1", "--data-binary", "@-")
+            # curl discards a response that arrives before it has sent the body, so this request has none.
             assert b"grpc-status: 16" in send("192.0.2.1")
 
 
