@@ -23,15 +23,16 @@ def pytest_terminal_summary(terminalreporter):
                 print(f"{report.nodeid}: {report.longrepr[2].removeprefix('Skipped: ')}", file=file)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
+    """The tests of a file share it. One for the whole run would cost more: leftover sandboxes and pollers use CPU time."""
     with harness.Cluster(tmp_path_factory.mktemp("one")) as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="module")
 def client(cluster):
-    """Lambda's client for the module's own `cluster`, or for the shared one."""
+    """Lambda's client for the module's `cluster`."""
     return cluster.client()
 
 
