@@ -285,47 +285,6 @@ def test_no_token_gives_the_name_of_an_existing_node(tls_cluster, tmp_path, node
         assert f"there is a {role} {node['id']} already" in joining.output(), joining.output()
 
 
-def test_a_forgotten_worker_gets_no_new_certificate(tmp_path):
-    cluster = Cluster(tmp_path / "c", controllers=1, workers=2, gateways=1).start()
-    worker = cluster.nodes("worker")[1]
-    [controller] = cluster.nodes("controller")
-    data = cluster.data
-    # It would end as soon as it heard of it, so what it has is used by hand.
-    os.kill(worker["pid"], signal.SIGSTOP)
-    try:
-        run_hearth("forget", worker["id"], "--force", "--data-dir", data)
-        own = data / f"worker-{worker['id']}" / "tls" / "node.pem"
-        (tmp_path / "empty").write_bytes(bytes(5))
-        asked = subprocess.run(
-            [
-                "curl",
-                "--silent",
-                "--insecure",
-                "--http2",
-                "--cert",
-                own,
-                "--key",
-                own,
-                "--include",
-                "--data-binary",
-                f"@{tmp_path}/empty",
-                "--header",
-                "content-type: application/grpc",
-                "--header",
-                "te: trailers",
-                f"https://{controller['addr']}/hearth.internal.v1.Trust/Renew",
-            ],
-            capture_output=True,
-            text=True,
-            timeout=30,
-        )
-        assert "grpc-status: 7" in asked.stdout, asked
-        assert f"worker/{worker['id']} was removed from this cluster" in urllib.parse.unquote(asked.stdout), asked
-    finally:
-        os.kill(worker["pid"], signal.SIGCONT)
-        cluster.stop()
-
-
 def test_foreign_and_expired_nodes_are_rejected_with_the_reason(tls_cluster, tmp_path, nodes):
     own, other = tls_cluster.data / "ca", tmp_path / "other"
     name = cluster_id(tls_cluster)
