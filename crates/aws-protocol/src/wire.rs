@@ -68,6 +68,18 @@ impl InputMembers {
     }
 }
 
+/// Whether a value has the key under which serde_json would parse a string without limits.
+fn has_reserved_key(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(has_reserved_key),
+        Value::Object(members) => {
+            members.contains_key(hearth_bounded::json::RESERVED_NAME)
+                || members.values().any(has_reserved_key)
+        }
+        _ => false,
+    }
+}
+
 /// A serialized output: its members as JSON text, and its raw body if the output shape has a
 /// payload member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -201,6 +213,10 @@ impl Model {
             }
         };
         keep_known(Some(shape), &mut named);
+        // The parser of JSON rejects it too, but forms, CBOR and query strings also have maps.
+        if named.values().any(has_reserved_key) {
+            return Err(ApiError::serialization("A key of a map is reserved."));
+        }
         Ok(InputMembers { named, payload })
     }
 

@@ -9,7 +9,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde_json::value::RawValue;
 use serde_json::{Error, Value};
 
-pub use crate::json_text::{compact, select, unquote};
+pub use crate::json_text::{RESERVED_NAME, compact, select, unquote};
 use crate::json_text::{has_reserved_name, with_substitutes};
 use crate::memory_limit;
 

@@ -7,8 +7,8 @@ use memchr::memmem;
 use crate::json::{LEVELS_MAX, from_accepted, string_length};
 
 /// The name of a member whose string serde_json parses as a further document, with a new limit of
-/// depth.
-const RESERVED_NAME: &str = "$serde_json::private::RawValue";
+/// depth. Every reader of a tenant's input must reject it, because nested ones overflow the stack.
+pub const RESERVED_NAME: &str = "$serde_json::private::RawValue";
 
 /// The positions of the strings, scalars and brackets of a text. The text need not be valid.
 struct Tokens<'a> {

@@ -257,6 +257,9 @@ impl<'t> Reader<'t> {
             let invalid = |why| Err(format!("Template format error: {why} (line {line})"));
             let key = match event {
                 Event::MappingEnd => break,
+                Event::Scalar(key, ..) if key == json::RESERVED_NAME => {
+                    return invalid("a key is reserved");
+                }
                 Event::Scalar(key, ..) if key.len() <= KEY_MAX_BYTES => String::from(&*key),
                 Event::Scalar(..) => return invalid("a key is too long"),
                 _ => return invalid("a key is no text"),
@@ -382,7 +385,8 @@ mod tests {
             deep += &format!("a{n}: &a{n} [*a{}]\n", n - 1);
         }
         let key = format!("? {}\n: {{a: b}}", "k".repeat(2_000));
-        for text in [bomb, deep, key, "[".repeat(10_000), "a: b: c".to_owned()] {
+        let (brackets, reserved) = ("[".repeat(10_000), format!("{}: a", json::RESERVED_NAME));
+        for text in [bomb, deep, key, brackets, reserved, "a: b: c".to_owned()] {
             let start: String = text.chars().take(20).collect();
             assert!(read(&text).is_err(), "{start}");
         }

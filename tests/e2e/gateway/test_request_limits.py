@@ -16,6 +16,7 @@ import botocore.auth
 import botocore.awsrequest
 import botocore.credentials
 import pytest
+from botocore.exceptions import ClientError
 
 from support.harness import until
 from support.principals import allow, create_user, deny
@@ -195,6 +196,18 @@ def test_a_hostile_request_is_cheap(cluster, case):
     request, status, text = REQUESTS[case]
     response = send(cluster, *request())
     assert response[0] == status and text in response[1], (response[0], response[1][:300])
+
+
+def test_each_parser_rejects_the_key_that_serde_json_reserves(cluster, name):
+    key = "$serde_json::private::RawValue"
+    for service, operation, members in [
+        ("sqs", "create_queue", {"QueueName": name, "tags": {key: "1"}}),
+        ("sns", "create_topic", {"Name": name, "Attributes": {key: "1"}}),
+        ("cloudformation", "validate_template", {"TemplateBody": f"Metadata:\n  {key}: '1'"}),
+        ("dynamodb", "put_item", {"TableName": name, "Item": {key: {"S": "1"}}}),
+    ]:
+        with pytest.raises(ClientError, match="reserved|too many values"):
+            getattr(cluster.client(service=service), operation)(**members)
 
 
 def test_nested_joins_fail_a_stack(cluster, name):

@@ -302,6 +302,9 @@ impl<'de> Visitor<'de> for Walker<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut input: A) -> Result<Footprint, A::Error> {
         let mut object = memory::ObjectFootprint::default();
         while let Some(name) = input.next_key::<String>()? {
+            if name == hearth_bounded::json::RESERVED_NAME {
+                return Err(A::Error::custom("the name of a member is reserved"));
+            }
             let member = input.next_value_seed(self.child(&name))?;
             object.add(name, member);
         }
@@ -388,6 +391,9 @@ mod tests {
         let wide = format!("[{}0]", "0,".repeat(VALUES_MAX));
         assert!(check_request(deep.as_bytes()).is_err());
         assert!(check_request(wide.as_bytes()).is_err());
+        let reserved = br#"{"x": {"\u0024serde_json::private::RawValue": "1"}}"#;
+        assert!(check_request(reserved).is_err());
+        assert!(check_kinesis_request(reserved).is_err());
         assert!(check_xml("<Part/>".repeat(10_001).as_bytes()).is_err());
         let part = "<Part><ETag>a</ETag><PartNumber>1</PartNumber></Part>";
         assert_eq!(check_xml(part.repeat(10_000).as_bytes()), Ok(()));
