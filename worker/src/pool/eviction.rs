@@ -83,9 +83,12 @@ impl Engine {
         Ok(charge)
     }
 
-    /// Evicts one idle sandbox when the driver is at its limit, so that the next attempt finds a
-    /// slot.
+    /// Terminates a prepared sandbox, or else an idle one, when the driver is at its limit, so that
+    /// the next attempt finds a slot.
     pub(super) fn free_driver_slot(&self, rejected: &super::Sandbox) {
+        if self.prepared_pool.remove_one(self.now()) {
+            return;
+        }
         let scope = if rejected.is_provisioned {
             EvictionScope::AllVersions
         } else {

@@ -112,7 +112,10 @@ struct PreparedGroup {
 /// The prepared pool of a worker.
 #[derive(Debug)]
 pub(crate) struct PreparedPool {
-    bounds: PreparedLimits,
+    /// The maximum number of sandboxes of one kind.
+    each: u32,
+    /// The memory that all sandboxes together may take.
+    limit_mib: u64,
     groups: Mutex<BTreeMap<PreparedKindId, PreparedGroup>>,
     /// The memory of all ready sandboxes.
     used_mib: AtomicU64,
@@ -124,10 +127,8 @@ pub(crate) struct PreparedPool {
 impl PreparedPool {
     pub(crate) fn new(options: &PoolsOptions, offered_mib: u64) -> Self {
         Self {
-            bounds: PreparedLimits {
-                each: options.each,
-                memory_mib: options.memory_mib(offered_mib),
-            },
+            each: options.each,
+            limit_mib: options.memory_mib(offered_mib),
             groups: Mutex::default(),
             used_mib: AtomicU64::new(0),
             serial: AtomicU64::new(0),
@@ -223,6 +224,13 @@ impl PreparedPool {
         self.update_used_memory(&groups);
         drop(groups);
         drop(ended);
+    }
+
+    /// Terminates the least wanted prepared sandbox. Returns whether there was one.
+    pub(super) fn remove_one(&self, now: MonotonicMs) -> bool {
+        let used_mib = self.used_mib.load(Ordering::Relaxed);
+        self.shrink_to(used_mib.saturating_sub(1), now);
+        used_mib > 0
     }
 
     /// Terminates all prepared sandboxes.
@@ -455,13 +463,14 @@ impl Engine {
         kinds.retain(|id, _| groups[id].not_before <= now);
         let paused = groups.values().filter(|group| now < group.not_before);
         let paused_mib = paused.map(PreparedGroup::used_mib).sum();
+        let slots = self.shared.memory.policy.sandboxes_max;
         let bounds = PreparedLimits {
+            each: prepared_pool.each,
             memory_mib: prepared_pool
-                .bounds
-                .memory_mib
+                .limit_mib
                 .min(free_mib)
                 .saturating_sub(paused_mib),
-            ..prepared_pool.bounds
+            free_slots: slots.saturating_sub(self.sandbox_count()),
         };
         let plan = plan(&kinds, bounds);
         let ended: Vec<_> = plan

@@ -62,6 +62,8 @@ pub(crate) struct PreparedLimits {
     pub(crate) each: u32,
     /// The memory that all sandboxes together may take, MB.
     pub(crate) memory_mib: u64,
+    /// The driver's slots that no function's sandbox has. At most half of them are taken.
+    pub(crate) free_slots: u32,
 }
 
 /// The prepared sandboxes to create and to terminate next.
@@ -74,8 +76,8 @@ pub(crate) struct PreparedPoolPlan<Id> {
 }
 
 /// Returns the prepared sandboxes to create or terminate. Memory is handed out in rounds: each kind
-/// gets one sandbox in order of demand, then each gets a second one, and so on while the memory
-/// lasts. No sandbox is terminated only to make room for another of its own kind.
+/// gets one sandbox in order of demand, then each gets a second one, and so on while memory
+/// and slots last. No sandbox is terminated only to make room for another of its own kind.
 pub(crate) fn plan<Id: Clone + Ord>(
     kinds: &BTreeMap<Id, KindState>,
     bounds: PreparedLimits,
@@ -90,11 +92,12 @@ pub(crate) fn plan<Id: Clone + Ord>(
         )
     });
     let mut desired: BTreeMap<&Id, u32> = BTreeMap::new();
-    let mut left = bounds.memory_mib;
+    let (mut left, mut slots) = (bounds.memory_mib, bounds.free_slots / 2);
     for round in 0..bounds.each {
         for (id, kind) in &order {
-            if round < target_count(kind) && kind.memory_mib <= left {
+            if round < target_count(kind) && kind.memory_mib <= left && slots > 0 {
                 left -= kind.memory_mib;
+                slots -= 1;
                 *desired.entry(id).or_default() += 1;
             }
         }
@@ -186,6 +189,7 @@ mod tests {
     const BOUNDS: PreparedLimits = PreparedLimits {
         each: 4,
         memory_mib: 100,
+        free_slots: 100,
     };
 
     #[test]
@@ -323,9 +327,9 @@ mod tests {
         #[test]
         fn a_plan_that_is_followed_comes_to_rest(
             kinds in prop::collection::vec((0_u64..9_000, any::<bool>(), 1_u64..60, 0_u32..8), 0..6),
-            memory_mib in 0_u64..300, each in 0_u32..5,
+            memory_mib in 0_u64..300, each in 0_u32..5, free_slots in 0_u32..40,
         ) {
-            let bounds = PreparedLimits { each, memory_mib };
+            let bounds = PreparedLimits { each, memory_mib, free_slots };
             let kinds = kinds.into_iter().map(|(r, s, m, h)| kind(r, s, m, h));
             let mut kinds = BTreeMap::from_iter(kinds.enumerate());
             for _ in 0..200 {
@@ -341,6 +345,7 @@ mod tests {
             prop_assert_eq!(rest, PreparedPoolPlan { create: None, end: vec![] });
             let used: u64 = kinds.values().map(|k| k.memory_mib * u64::from(k.held)).sum();
             prop_assert!(used <= memory_mib);
+            prop_assert!(kinds.values().map(|k| k.held).sum::<u32>() <= free_slots / 2);
             prop_assert!(kinds.values().all(|k| k.held <= each));
         }
     }
