@@ -8,20 +8,17 @@ import subprocess
 import time
 import urllib.request
 
+import yaml
+
 from net import sh
-from nodes import RUNTIMES, Cluster, Node
+from nodes import ROOT, RUNTIMES, Cluster, Node
 
 PACK = RUNTIMES / "postgres" / "bin"
 USER, PASSWORD = "nobody", "chaos-password-of-this-run-only"
-# The settings that decide when a primary is replaced, and which standby may replace it.
-ELECTIONS = {
-    "ttl": 20,
-    "loop_wait": 2,
-    "retry_timeout": 8,
-    "synchronous_mode": "quorum",
-    "synchronous_mode_strict": True,
-    "postgresql": {"use_pg_rewind": True, "parameters": {"dynamic_shared_memory_type": "sysv"}},
-}
+# The configuration of `hearth init`. All that decides when and how a primary is replaced is taken from it.
+SHIPPED = yaml.safe_load((ROOT / "cli/src/machine/database/patroni.yaml").read_text().replace("@", "_"))
+# `hearth database maintain` adds these settings when the third machine has joined.
+ELECTIONS = {**SHIPPED["bootstrap"]["dcs"], "synchronous_mode": "quorum", "synchronous_mode_strict": True}
 
 
 class Host(Node):
@@ -35,7 +32,7 @@ class Host(Node):
             "scope": "chaos",
             "name": self.name,
             "restapi": {"listen": f"{here}:8008", "connect_address": f"{here}:8008"},
-            "etcd3": {"hosts": [f"{address}:2379" for address in addresses]},
+            "etcd3": {"use_proxies": True, "hosts": f"{here}:2379"},
             "bootstrap": {"dcs": ELECTIONS, "initdb": [{"encoding": "UTF8"}, "no-locale", "data-checksums"]},
             "postgresql": {
                 "listen": f"{here}:5432",
@@ -43,13 +40,13 @@ class Host(Node):
                 "data_dir": str(self.data),
                 "bin_dir": str(PACK),
                 "pgpass": str(self.dir / "pgpass"),
-                "parameters": {"unix_socket_directories": ""},
+                "parameters": {"unix_socket_directories": "", "dynamic_shared_memory_type": "sysv"},
                 "pg_hba": [f"host {database} all samenet scram-sha-256" for database in ("all", "replication")],
                 "authentication": {
                     role: {"username": role, "password": PASSWORD} for role in ("superuser", "replication")
                 },
             },
-            "watchdog": {"mode": "off"},
+            "watchdog": SHIPPED["watchdog"],
         }
         self.config.write_text(json.dumps(options))
         shutil.chown(self.dir, USER)
@@ -59,7 +56,8 @@ class Host(Node):
         script = (
             f"etcd --name {self.name} --data-dir etcd --initial-cluster {self.peers} --log-level error"
             f" --listen-peer-urls {url}:2380 --initial-advertise-peer-urls {url}:2380"
-            f" --listen-client-urls {url}:2379 --advertise-client-urls {url}:2379 & patroni $CONFIG & wait"
+            f" --listen-client-urls {url}:2379 --advertise-client-urls {url}:2379 &"
+            f" with-watchdog {self.data} patroni $CONFIG & wait"
         )
         # A change of the user clears the signal that --kill-child has set.
         as_user = ["setpriv", "--reuid", USER, "--regid", "nogroup", "--clear-groups", "--pdeathsig", "KILL"]
@@ -87,7 +85,7 @@ class Host(Node):
         """That of Patroni, so a signal reaches neither PostgreSQL nor etcd."""
         for pid in sorted(self.pids(), key=int):
             with contextlib.suppress(OSError):
-                if bytes(self.config) in pathlib.Path(f"/proc/{pid}/cmdline").read_bytes():
+                if b"-m\0patroni\0" in pathlib.Path(f"/proc/{pid}/cmdline").read_bytes():
                     return int(pid)
         raise RuntimeError(f"Patroni does not run on {self.name}")
 

@@ -86,8 +86,8 @@ restapi:
   keyfile: /etc/hearth/config/server.key
 ctl:
   cacert: /etc/hearth/config/ca.pem
-watchdog:
-  mode: "off"
+# start.sh provides this device.
+watchdog: {mode: required, driver: testing, device: /proc/self/fd/9}
 bootstrap:
   initdb: [{encoding: UTF8}, {locale: C}, data-checksums]
   post_bootstrap: sh /etc/hearth/template/create-database.sh

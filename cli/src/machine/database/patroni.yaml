@@ -32,6 +32,8 @@ bootstrap:
     retry_timeout: 8
     primary_start_timeout: 10
     member_slots_ttl: 10min
+    # The quorum decides who has all commits. WAL that was not committed, as of an upload, must not prevent a failover.
+    maximum_lag_on_failover: 1099511627776
     postgresql:
       use_pg_rewind: true
       remove_data_directory_on_rewind_failure: true
@@ -42,6 +44,7 @@ bootstrap:
         autovacuum_naptime: 5s
         wal_sender_timeout: 10s
         wal_receiver_timeout: 10s
+        wal_retrieve_retry_interval: 1s
         log_checkpoints: "off"
   initdb: [data-checksums, {encoding: UTF8}, {locale: C}]
   post_bootstrap: >-
@@ -84,5 +87,5 @@ postgresql:
     - nodes "/^storage @IDS@$" hearth
     - nodes "/^database @IDS@$" postgres
     - nodes "/^database @IDS@$" replicator
-watchdog:
-  mode: "off"
+# The pack's `with-watchdog` provides this device.
+watchdog: {mode: required, driver: testing, device: /proc/self/fd/9}
