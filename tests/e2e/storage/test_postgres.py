@@ -3,7 +3,9 @@
 import concurrent.futures
 import contextlib
 import itertools
+import os
 import signal
+import subprocess
 import threading
 import time
 import urllib.error
@@ -310,6 +312,64 @@ def test_an_unusable_database_gives_a_clear_error_and_loses_nothing(cluster, bot
         database.primary.sql(repair)
         cluster.second.start()
     assert until(client.contents, "the node serves again") == [["kept"]] * 3
+
+
+@contextlib.contextmanager
+def small_disk(path):
+    """Mounts a file system of 200 MiB. Yields a file in it, and a function that makes that file fill it."""
+    path.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=200m", "hearth-test", path], check=True)
+    filler = path / "filler"
+    try:
+        yield filler, lambda: filler.write_bytes(bytes(os.statvfs(path).f_bavail * os.statvfs(path).f_frsize))
+    finally:
+        subprocess.run(["umount", "--lazy", path], check=True)
+
+
+def test_a_full_database_rejects_writes_and_loses_nothing(cluster, both, name):
+    primary, client = cluster.database.primary, both[0]
+    client.write_all("kept")
+    # The log stays on its disk: without room for that, PostgreSQL stops, and is merely unreachable.
+    with small_disk(disk := cluster.database.path / "disk") as (filler, fill):
+        subprocess.run(["chown", "postgres", disk], check=True)
+        primary.sql(f"CREATE TABLESPACE small LOCATION '{disk}'")
+        try:
+            primary.sql("ALTER TABLE hearth.s3_chunks SET TABLESPACE small")
+            fill()
+            for size in (1 << 20, 3 << 20):
+                error = refused(client.s3.put_object, Bucket=name, Key="large", Body=bytes(size))
+                assert (error.code, error.status) == ("InsufficientStorage", 507)
+            assert client.contents() == [["kept"]] * 3
+            filler.unlink()
+            client.write_all("later")
+        finally:
+            primary.sql("ALTER TABLE hearth.s3_chunks SET TABLESPACE pg_default")
+            primary.sql("DROP TABLESPACE small")
+    assert client.contents() == [["kept", "later"]] * 3
+
+
+def test_all_nodes_keep_the_budget_of_a_disk_that_only_one_can_see(cluster, both, name, tmp_path):
+    put = lambda: both[0].s3.put_object(Bucket=name, Key="large", Body=bytes(16 << 20))
+
+    def is_rejected():
+        try:
+            put()
+        except ClientError as error:
+            return error.response["Error"]["Code"] == "InsufficientStorage"
+
+    with small_disk(tmp_path / "disk") as (filler, fill):
+        cluster.second.stop()
+        cluster.second.start(**{"postgres.data_dir": str(filler.parent)})
+        try:
+            put()
+            fill()
+            until(is_rejected, "the other node rejects writes")
+            filler.unlink()
+            until(put, "there is room again")
+        finally:
+            cluster.second.stop()
+            cluster.database.primary.sql("DELETE FROM hearth.disks")
+            cluster.second.start()
 
 
 def test_a_server_with_a_certificate_of_another_ca_is_rejected(cluster, tmp_path):

@@ -115,7 +115,7 @@ url = ""
 url_file = ""
 # The connections for requests, 4 to 512. Half of them write. Default 24.
 connections = 24
-# PostgreSQL's directory, if it is on this machine. Writes are then rejected before its disk is full. Default none.
+# PostgreSQL's directory, if it is on this machine. All storage nodes then reject writes before its disk is full. Default none.
 data_dir = ""
 # The most data in the database, in MiB. Default 0: no limit.
 capacity_mb = 0

@@ -408,6 +408,7 @@ impl Store {
             let read = |tx: &Transaction<'_>| {
                 if let Engine::Postgres(postgres) = &store.0.engine {
                     postgres.check_identity(tx)?;
+                    postgres.read_disks(tx)?;
                 }
                 usage::by_owner(tx)
             };
@@ -436,7 +437,8 @@ impl Store {
                         .send_replace(self.refresh_usage().await.err());
                 }
             };
-            tokio::join!(monitor, postgres.relay(&self.0.changes));
+            let relay = postgres.relay(&self.0.changes);
+            tokio::join!(monitor, relay, postgres.report_disk(&self));
         };
         let compact = async {
             loop {
@@ -447,7 +449,7 @@ impl Store {
             }
         };
         let all = async { tokio::join!(follow, compact) };
-        token.run_until_cancelled(all).await;
+        token.run_until_cancelled(Box::pin(all)).await;
     }
 
     async fn compact(&self) -> Result<(), StoreError> {

@@ -51,6 +51,14 @@ const SCHEDULE: Table = Table {
     indexes: &[],
 };
 
+/// The bytes that are available on the disk of each copy, and the time until which that counts.
+const DISKS: Table = Table {
+    name: "disks",
+    key: &[("node", Text)],
+    columns: &[("available", Integer), ("expires", Integer)],
+    indexes: &[],
+};
+
 /// Returns the tables with the data of the services.
 pub(crate) fn data_tables() -> impl Iterator<Item = &'static Table> {
     let services = [
@@ -62,7 +70,7 @@ pub(crate) fn data_tables() -> impl Iterator<Item = &'static Table> {
 }
 
 pub(super) fn all_tables() -> impl Iterator<Item = &'static Table> {
-    data_tables().chain([&STORE, &SCHEDULE])
+    data_tables().chain([&STORE, &SCHEDULE, &DISKS])
 }
 
 impl Table {

@@ -6,6 +6,7 @@
 //! confirmed commit, and a new primary is not used until the leases of the old one have ended.
 
 mod connection;
+mod disks;
 mod options;
 
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use hearth_node::disk::DiskBudget;
+use hearth_node::disk::{DiskBudget, DiskFullError};
 use hearth_node::{NodeEnv, blocking};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -26,7 +27,7 @@ use super::changes::Changes;
 use super::schema::{self, Type};
 use super::transaction::{Access, Session};
 use super::{BoxSession, FromRow, HOLD_MS, Lock, StoreError, StoreIdentity, Value};
-use super::{Transaction, internal, params};
+use super::{Store, Transaction, internal, params};
 use crate::space::Space;
 
 const LEASE_MS: u64 = 2_000;
@@ -87,6 +88,8 @@ struct DatabaseSize {
     stored: AtomicU64,
     /// The bytes of the database's files.
     allocated: AtomicU64,
+    /// The bytes that are available on the fullest disk of a copy, if a node reports it.
+    available: Mutex<Option<u64>>,
 }
 
 fn type_name(kind: Type) -> &'static str {
@@ -384,14 +387,29 @@ impl Postgres {
         }))
     }
 
-    /// Returns the space that the options allow.
+    /// Returns the budget of the disk on which this machine has a copy of the database.
+    fn budget(&self) -> Option<DiskBudget> {
+        let dir = &self.options.data_dir;
+        (!dir.as_os_str().is_empty()).then(|| DiskBudget::new(dir))
+    }
+
+    /// Tells the other servers about the space on that disk, forever.
+    pub(super) async fn report_disk(&self, store: &Store) {
+        if let Some(budget) = self.budget() {
+            disks::report(store, &budget).await;
+        }
+    }
+
+    /// Reads the space that all servers have reported.
+    pub(super) fn read_disks(&self, tx: &Transaction<'_>) -> Result<(), StoreError> {
+        let available = disks::least_available(tx, self.node_env.clock.unix_ms())?;
+        *self.size.available.lock() = available;
+        Ok(())
+    }
+
+    /// Returns the space that the options and the disks allow.
     pub(super) fn space(&self) -> Space {
-        let PostgresOptions {
-            data_dir,
-            capacity_mb,
-            ..
-        } = self.options.clone();
-        let budget = (!data_dir.as_os_str().is_empty()).then(|| DiskBudget::new(&data_dir));
+        let (budget, capacity_mb) = (self.budget(), self.options.capacity_mb);
         let size = Arc::clone(&self.size);
         Space::with_check(move |bytes: u64| {
             let stored = size.stored.load(Ordering::Relaxed);
@@ -406,8 +424,15 @@ impl Postgres {
             // at most about twice the bytes that are counted.
             let allocated = size.allocated.load(Ordering::Relaxed);
             let reusable = allocated.saturating_sub(stored.saturating_mul(2));
-            match (&budget, bytes.checked_sub(reusable)) {
-                (Some(budget), Some(more)) => budget.check_write(more).map_err(|e| e.to_string()),
+            let local = budget.as_ref().map(|one| one.space().available_bytes());
+            let reported = *size.available.lock();
+            match (
+                local.into_iter().chain(reported).min(),
+                bytes.checked_sub(reusable),
+            ) {
+                (Some(available), Some(more)) if more >= available => {
+                    Err(DiskFullError.to_string())
+                }
                 _ => Ok(()),
             }
         })
