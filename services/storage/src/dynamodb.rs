@@ -3,13 +3,15 @@
 //! - `items`, `pages`, `tables` and `streams` have the operations, and `background` the other work.
 //! - `conditions` finds the items of a request with `lexer`, and `keys` gives them their positions.
 //! - `catalog` has the definitions of tables, and `rows` reads and writes items and indexes.
-//! - `idempotency` keeps tokens, `copies` limits memory, and `arns` and `throughput` adapt documents.
+//! - `idempotency` keeps tokens with a `digest` of their request, and `copies` limits memory.
+//! - `arns` and `throughput` adapt documents.
 
 mod arns;
 mod background;
 mod catalog;
 mod conditions;
 mod copies;
+mod digest;
 mod evaluator;
 mod idempotency;
 mod items;

@@ -281,6 +281,25 @@ def deletions(length):
 TOO_LARGE = "Item size"
 STORAGE_REQUESTS = {
     "item_values": (lambda: dynamodb("PutItem", Item={**KEY, "a": numbers(120_000)}), 400, TOO_LARGE),
+    "transaction_values": (
+        lambda: dynamodb(
+            "TransactWriteItems",
+            ClientRequestToken="t",
+            TransactItems=[{"Put": {"TableName": STORED, "Item": {**KEY, "a": numbers(120_000)}}}],
+        ),
+        400,
+        TOO_LARGE,
+    ),
+    "transaction_attributes": (
+        lambda: dynamodb(
+            "TransactWriteItems",
+            TransactItems=[
+                {"Put": {"TableName": STORED, "Item": {**KEY, **{f"{n}": {"N": "1"} for n in range(80_000)}}}}
+            ],
+        ),
+        400,
+        TOO_LARGE,
+    ),
     "item_within_limit": (
         lambda: dynamodb("PutItem", Item={**KEY, "a": numbers(12_000), "b": {"S": "us-east-1"}}),
         200,

@@ -4,12 +4,12 @@
 
 use std::collections::HashMap;
 
-use aws_lc_rs::digest::{SHA256, digest};
 use dynoxide::DynoxideError;
 use dynoxide::types::{build_transactional_capacity, transactional_read_capacity};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::digest::JsonDigest;
 use super::{Request, Result};
 use crate::store::{Lock, StoreError, Transaction, params};
 
@@ -35,17 +35,20 @@ struct Outcome {
 }
 
 impl<'a> Token<'a> {
-    pub(super) fn of(request: &'a Request) -> Option<Self> {
+    pub(super) fn of(request: &'a Request) -> Result<Option<Self>> {
         let actions = match request.operation.as_str() {
             "TransactWriteItems" => "TransactItems",
             "ExecuteTransaction" => "TransactStatements",
-            _ => return None,
+            _ => return Ok(None),
         };
-        let token = request.input["ClientRequestToken"].as_str()?.as_bytes();
-        let mut actions = request.input[actions].clone();
-        actions.sort_all_objects();
-        let digest = hex::encode(digest(&SHA256, actions.to_string().as_bytes()));
-        Some(Self { token, digest })
+        let Some(token) = request.input["ClientRequestToken"].as_str() else {
+            return Ok(None);
+        };
+        let mut members: HashMap<String, JsonDigest> = super::parse(&request.text)?;
+        Ok(Some(Self {
+            token: token.as_bytes(),
+            digest: hex::encode(members.remove(actions).unwrap_or_default().0),
+        }))
     }
 
     /// Locks the token, and returns the response if the transaction has already committed.

@@ -2,9 +2,11 @@
 //! PartiQL. They lock the items, load them into an evaluator, and store what it has changed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fmt;
 
 use dynoxide::Item;
 use dynoxide::types::{TRANSACTIONAL_CAPACITY_FACTOR, item_size, read_capacity_units};
+use serde::de::{Deserializer as _, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -116,12 +118,12 @@ impl<'a> Part<'a> {
 }
 
 /// Parses a request, but leaves the items that it puts as strings of JSON. Only their keys are
-/// needed, and a tree of small values is fifty times as large as its text. A transaction is parsed
-/// completely, because its token needs a digest that does not depend on the order of members.
+/// needed, and a tree of small values is fifty times as large as its text.
 pub(super) fn parse_input(operation: &str, text: &str) -> Result<Value> {
     match operation {
         "PutItem" => parse_above(text, &["Item"]),
         "BatchWriteItem" => parse_above(text, &["RequestItems", "*", "*", "PutRequest", "Item"]),
+        "TransactWriteItems" => parse_above(text, &["TransactItems", "*", "Put", "Item"]),
         _ => parse(text),
     }
 }
@@ -153,16 +155,34 @@ fn parse_above(text: &str, path: &[&str]) -> Result<Value> {
     }
 }
 
+/// Reads an object with the key attributes of an item, and skips its other attributes.
+struct KeyVisitor<'a>(&'a KeySchema);
+
+impl<'de> Visitor<'de> for KeyVisitor<'_> {
+    type Value = Value;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an item")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut item: A) -> Result<Value, A::Error> {
+        let mut members = serde_json::Map::new();
+        while let Some(name) = item.next_key::<String>()? {
+            if self.0.attributes().any(|key| key.name == name) {
+                members.insert(name, item.next_value()?);
+            } else {
+                item.next_value::<IgnoredAny>()?;
+            }
+        }
+        Ok(members.into())
+    }
+}
+
 /// Returns an object with the key attributes of an item in JSON.
 fn key_members(item: &str, schema: &KeySchema) -> Option<Value> {
+    let mut input = serde_json::Deserializer::from_str(item);
     // Harmless: the evaluator rejects the request with the reason.
-    let members = parse::<BTreeMap<String, &RawValue>>(item).ok()?;
-    let member = |name: &String| {
-        // Harmless: as above.
-        let value = parse::<Value>(members.get(name)?.get()).ok()?;
-        Some((name.clone(), value))
-    };
-    schema.attributes().map(|key| member(&key.name)).collect()
+    input.deserialize_map(KeyVisitor(schema)).ok()
 }
 
 /// Returns the valid key attributes of an item in a request.
@@ -228,7 +248,7 @@ pub(super) fn item_lock(table: &Table, position: &[u8]) -> Lock {
 pub(super) fn execute(request: &Request, tx: &Transaction<'_>, is_write: bool) -> Result<String> {
     let parts = Part::all(&request.operation, &request.input);
     let known_parts = &parts[..parts.len().min(PARTS_MAX)];
-    let token = Token::of(request).filter(|_| is_write);
+    let token = Token::of(request)?.filter(|_| is_write);
     if let Some(token) = &token
         && let Some(response) = token.replay(request, tx)?
     {
