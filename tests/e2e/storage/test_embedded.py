@@ -1,11 +1,13 @@
 """The S3, DynamoDB and Kinesis servers of `hearth up`, through the gateway's one endpoint, by clients that know nothing
 of them."""
 
+import base64
 import hashlib
 import json
 import socket
 import urllib.error
 import urllib.request
+import zlib
 
 import boto3
 import botocore.config
@@ -117,6 +119,31 @@ def test_a_large_object_is_sent_in_parts_and_read_by_a_presigned_url(cluster, s3
     assert [found["Key"] for found in s3.list_multipart_uploads(Bucket="large")["Uploads"]] == ["left"]
     s3.abort_multipart_upload(Bucket="large", Key="left", UploadId=upload)
     assert code(s3.list_parts, Bucket="large", Key="left", UploadId=upload) == ("NoSuchUpload", 404)
+
+
+@pytest.mark.parametrize("kind", ["FULL_OBJECT", "COMPOSITE"])
+def test_the_checksums_of_an_upload_in_parts_are_verified(s3, name, kind):
+    make(s3, name)
+    place, pieces = {"Bucket": name, "Key": "k"}, [bytes(range(256)) * (PART // 256), b"the end"]
+    crc = lambda data: zlib.crc32(data).to_bytes(4, "big")
+    text = lambda digest: base64.b64encode(digest).decode()
+    whole = text(crc(b"".join(pieces if kind == "FULL_OBJECT" else map(crc, pieces))))
+    place["UploadId"] = s3.create_multipart_upload(**place, ChecksumAlgorithm="CRC32", ChecksumType=kind)["UploadId"]
+    parts = []
+    for number, piece in enumerate(pieces, 1):
+        etag = s3.upload_part(**place, PartNumber=number, Body=piece, ChecksumAlgorithm="CRC32")["ETag"]
+        parts.append({"PartNumber": number, "ETag": etag, "ChecksumCRC32": text(crc(piece))})
+
+    def complete(parts, checksum):
+        listed = {"MultipartUpload": {"Parts": parts}, "ChecksumType": kind, "ChecksumCRC32": checksum}
+        return s3.complete_multipart_upload(**place, **listed)["ChecksumCRC32"]
+
+    assert code(lambda: complete(parts, "AAAAAA==")) == ("BadDigest", 400)
+    assert code(lambda: complete([parts[0], {**parts[1], "ChecksumCRC32": "AAAAAA=="}], whole)) == ("InvalidPart", 400)
+    assert complete(parts, whole) == (whole if kind == "FULL_OBJECT" else f"{whole}-2")
+    assert s3.get_object(Bucket=name, Key="k")["Body"].read() == b"".join(pieces)
+    assert code(s3.put_object, Bucket=name, Key="k", Body=b"", ContentMD5="MTIz") == ("InvalidDigest", 400)
+    assert code(s3.create_multipart_upload, Bucket=name, Key="a\x01") == ("InvalidArgument", 400)
 
 
 def test_a_bucket_may_be_part_of_the_host(cluster, s3, monkeypatch):

@@ -49,7 +49,9 @@ fn page(table: &Table, numbers: std::ops::Range<i64>) -> (String, Vec<u8>) {
             let number = number.map(|n| if at + 1 < table.key.len() { n / 7 } else { n });
             match (table.name, *name, kind) {
                 ("s3_versions", "file", _) => Value::Text(None),
-                ("s3_versions", "entry", _) => Value::Text(Some("{}".to_owned())),
+                ("s3_versions", "entry" | "version", _) => Value::Text(Some("{}".to_owned())),
+                ("s3_versions", "modified", _) => Value::Integer(Some(0)),
+                ("s3_versions", "key", _) => Value::Bytes(number.map(|n| format!("{n:05}").into())),
                 (.., Type::Integer) => Value::Integer(number),
                 (.., Type::Text) => Value::Text(number.map(|n| format!("é{n:05}"))),
                 _ => Value::Bytes(number.map(|n| n.to_be_bytes().to_vec())),

@@ -12,11 +12,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::contents::{self, Contents, Place, STORED_CHUNK_BYTES};
-use super::encryption;
 use super::error::RequestError;
 use super::garbage::{FileRef, HOLDS_LOCK, ROUND_PAUSE};
-use super::versions::ObjectEntry;
-use crate::store::{BACKGROUND, Lock, StoreError, Transaction, params};
+use super::versions::{COLUMNS, Version};
+use super::{encryption, parts};
+use crate::store::{BACKGROUND, FromRow, Lock, StoreError, Transaction, Value, params};
 
 /// The time for which dropping a guard waits for the deletions that it has deferred.
 const RELEASE_WAIT: Duration = Duration::from_secs(10);
@@ -42,17 +42,19 @@ pub(super) fn for_each_file(
     tx: &Transaction<'_>,
     each: &mut dyn FnMut(FileRef) -> Result<(), RequestError>,
 ) -> Result<(), RequestError> {
-    let sql = "SELECT bucket, key, ordinal, file, entry FROM s3_versions
-        WHERE (bucket, key, ordinal) > ($1, $2, $3) ORDER BY bucket, key, ordinal LIMIT 256";
+    let sql = format!(
+        "SELECT {COLUMNS}, bucket FROM s3_versions WHERE (bucket, key, ordinal) > ($1, $2, $3)
+         ORDER BY bucket, key, ordinal LIMIT 256"
+    );
     let mut next = Some(params!["", Vec::<u8>::new(), 0_i64]);
     while let Some(after) = next.take() {
-        let page = tx.query::<(String, Vec<u8>, i64, Option<String>, String)>(sql, after)?;
-        next = page.last().map(|row| params![row.0, row.1, row.2]);
-        for (.., file, entry) in page {
-            if let Some(name) = file {
-                let size = serde_json::from_str::<ObjectEntry>(&entry)?.size;
-                each(FileRef { name, size })?;
-            }
+        for mut row in tx.query::<Vec<Value>>(&sql, after)? {
+            let (bucket,): (String,) = FromRow::from_row(Vec::from_iter(row.pop()))?;
+            let version = Version::from_row(row)?;
+            parts::files(tx, &bucket, &version)?
+                .into_iter()
+                .try_for_each(&mut *each)?;
+            next = Some(params![bucket, version.key.as_bytes(), version.ordinal]);
         }
     }
     let sql = "SELECT upload, number, file, size FROM s3_parts WHERE (upload, number) > ($1, $2)

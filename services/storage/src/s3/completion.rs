@@ -1,22 +1,23 @@
-//! The completion of a multipart upload: its parts become one object.
+//! The completion of a multipart upload: its parts become one object, without being copied.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use crc_fast::CrcAlgorithm;
 use s3s::dto::*;
 use s3s::{S3Error, S3Result, s3_error};
 
 use super::customer_keys::EncryptionInfo;
 use super::error::{self, RequestError};
 use super::files::{ChecksumValue, DEFAULT_ALGORITHM, DeclaredDigests};
-use super::garbage::FileRef;
 use super::parts::Part;
 use super::store::{BucketStore, FileChanges};
 use super::uploads::{self, PART_NUMBER_MAX, StoredPart, Upload, UploadRef};
 use super::versions::{KeyState, NewVersion, ObjectEntry, WriteCondition};
 use super::{lifecycle, lists};
-use crate::store::Transaction;
+use crate::store::{StoreError, Transaction, internal};
 
 /// The smallest part, except for the last one. Source:
 /// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>
@@ -50,21 +51,39 @@ fn check_sum(id: &str, upload: &Upload, part: &CompletedPart, stored: &StoredPar
     };
     let sums = DeclaredDigests::sums(&listed).into_iter();
     let mut sums = sums.filter_map(|(name, value)| Some((name, value?)));
-    let Some((name, value)) = sums.next() else {
-        return Ok(());
-    };
-    if upload.algorithm.is_none() {
-        return Err(invalid_part(id, part));
+    let (number, known) = (stored.number, stored.sum.as_ref());
+    match (&upload.algorithm, sums.next()) {
+        (Some(algorithm), None) if !upload.is_whole => Err(s3_error!(
+            InvalidRequest,
+            "The upload was created using a {} checksum. The complete request must include the \
+                checksum for each part. It was missing for part {number} in the request.",
+            algorithm.to_lowercase()
+        )),
+        (_, None) => Ok(()),
+        (Some(algorithm), Some((name, _))) if algorithm != name => Err(s3_error!(
+            BadDigest,
+            "The {} you specified for part {number} did not match what we received.",
+            name.to_lowercase()
+        )),
+        (Some(_), Some((_, value))) if known.is_some_and(|known| known.value == *value) => Ok(()),
+        _ => Err(invalid_part(id, part)),
     }
-    let known = stored.sum.as_ref();
-    if known.is_some_and(|known| known.algorithm == name && known.value == *value) {
-        return Ok(());
+}
+
+/// Compares the checksum that a client declares for the whole object. It may omit the number of
+/// parts with which a composite checksum ends.
+fn check_object_sum(declared: &Checksum, computed: &ChecksumValue) -> S3Result<()> {
+    let forms = [computed.value.split('-').next(), Some(&computed.value)];
+    for (name, value) in DeclaredDigests::sums(declared) {
+        if value.is_some_and(|value| name != computed.algorithm || !forms.contains(&Some(value))) {
+            return Err(s3_error!(
+                BadDigest,
+                "The {} you specified did not match the calculated checksum.",
+                computed.algorithm.to_lowercase()
+            ));
+        }
     }
-    let (name, number) = (name.to_lowercase(), stored.number);
-    Err(s3_error!(
-        BadDigest,
-        "The {name} you specified for part {number} did not match what we received."
-    ))
+    Ok(())
 }
 
 /// Returns the parts that a client lists, in order.
@@ -169,15 +188,35 @@ fn composite_checksum(parts: &[&StoredPart], algorithm: &str) -> S3Result<Option
     }))
 }
 
-/// The validated plan for joining the parts of a multipart upload into an object.
+/// Returns the CRC of the whole content, from the CRCs of its parts.
+fn combined_checksum(parts: &[&StoredPart], algorithm: &str) -> Result<ChecksumValue, StoreError> {
+    let (kind, length) = match algorithm {
+        "CRC32" => (CrcAlgorithm::Crc32IsoHdlc, 4),
+        "CRC32C" => (CrcAlgorithm::Crc32Iscsi, 4),
+        _ => (CrcAlgorithm::Crc64Nvme, 8),
+    };
+    // All three are 0 for empty content.
+    let mut whole = 0;
+    for part in parts.iter().filter(|part| part.size > 0) {
+        let sum = part.sum.as_ref().filter(|sum| sum.algorithm == algorithm);
+        let sum = sum.ok_or_else(|| internal(format!("a part has no {algorithm}")))?;
+        let bytes = BASE64_STANDARD.decode(&sum.value).map_err(internal)?;
+        let crc = bytes
+            .iter()
+            .fold(0, |crc, byte| (crc << 8) | u64::from(*byte));
+        whole = crc_fast::checksum_combine(kind, whole, crc, part.size.unsigned_abs());
+    }
+    Ok(ChecksumValue {
+        algorithm: algorithm.to_owned(),
+        value: BASE64_STANDARD.encode(&whole.to_be_bytes()[8 - length..]),
+    })
+}
+
+/// The object that the parts of an upload become.
 struct CompletionPlan {
-    entry: ObjectEntry,
-    parts: Vec<Part>,
-    files: Vec<FileRef>,
-    /// The algorithm of the checksum of the whole content. `None`: it has no such checksum.
-    algorithm: Option<String>,
-    /// The secret of an SSE-C object, as stored with the upload.
-    secret: Option<String>,
+    new: NewVersion,
+    /// The names of its files.
+    files: HashSet<String>,
 }
 
 /// Checks the request to complete an upload, and describes the object.
@@ -186,48 +225,47 @@ fn plan(
     wanted: &UploadRef,
     listed: &[CompletedPart],
     size: Option<i64>,
-    kind: Option<&ChecksumType>,
+    declared: &Checksum,
 ) -> Result<CompletionPlan, RequestError> {
     let (id, upload) = (wanted.id.as_str(), wanted.find(tx)?.0);
-    check_kind(&upload, kind)?;
+    check_kind(&upload, declared.checksum_type.as_ref())?;
     let stored = uploads::parts(tx, id, 0, PART_NUMBER_MAX)?;
     let chosen = listed_parts(id, &upload, &stored, listed)?;
     let is_composite = upload.algorithm.is_some() && !upload.is_whole;
     let part = |part: &&StoredPart| Part {
         number: part.number,
         size: part.size,
+        file: part.file.clone(),
         sum: part.sum.clone().filter(|_| is_composite),
     };
     let sum = match &upload.algorithm {
         Some(algorithm) if is_composite => composite_checksum(&chosen, algorithm)?,
-        _ => None,
+        Some(algorithm) => Some(combined_checksum(&chosen, algorithm)?),
+        // Objects with customer-provided keys have no checksum unless one is requested.
+        None if upload.customer.is_some() => None,
+        None => Some(combined_checksum(&chosen, DEFAULT_ALGORITHM)?),
     };
-    // Objects with customer-provided keys have no checksum unless one is requested.
-    let has_sum = upload.algorithm.is_some() || upload.customer.is_none();
-    let algorithm = upload.algorithm.filter(|_| !is_composite);
-    let default = (has_sum && !is_composite).then(|| DEFAULT_ALGORITHM.to_owned());
-    Ok(CompletionPlan {
-        parts: chosen.iter().map(part).collect(),
-        files: chosen.iter().map(|part| part.file_ref()).collect(),
+    // As on AWS, a declared checksum counts only if the upload has an algorithm.
+    if let Some(sum) = sum.as_ref().filter(|_| upload.algorithm.is_some()) {
+        check_object_sum(declared, sum)?;
+    }
+    let parts: Vec<Part> = chosen.iter().map(part).collect();
+    let new = NewVersion {
+        file: parts.first().map(|part| part.file.clone()),
         entry: ObjectEntry {
             size: size_of(&chosen, size)?,
             etag: multipart_etag(&chosen),
             sum,
+            has_parts: true,
             attributes: upload.attributes,
             customer: upload.customer,
             lock: upload.lock,
             ..ObjectEntry::default()
         },
-        algorithm: algorithm.or(default),
-        secret: upload.secret,
-    })
-}
-
-/// The object that results from joining the parts of an upload.
-struct JoinedObject {
-    new: NewVersion,
-    /// The numbers of its parts, in ascending order.
-    numbers: Vec<i32>,
+        parts: Some(serde_json::to_string(&parts)?),
+    };
+    let files = parts.into_iter().map(|part| part.file).collect();
+    Ok(CompletionPlan { new, files })
 }
 
 /// Replaces an upload with its object. Returns the version and the expiration of the object.
@@ -237,7 +275,7 @@ fn finish(
     changes: &mut FileChanges,
     upload: &UploadRef,
     condition: &WriteCondition,
-    object: &JoinedObject,
+    object: &CompletionPlan,
 ) -> Result<(Option<String>, Option<String>), RequestError> {
     let (UploadRef { bucket, key, id }, new) = (upload, &object.new);
     let state = KeyState::lock(tx, bucket, key)?;
@@ -246,10 +284,12 @@ fn finish(
     if is_late {
         condition.check_conflict(key)?;
     }
-    let stored = uploads::remove_upload(tx, changes, &state.bucket, key, id)?;
-    let is_joined = |part: &&StoredPart| object.numbers.binary_search(&part.number).is_ok();
-    let joined: Vec<&StoredPart> = stored.iter().filter(is_joined).collect();
-    if multipart_etag(&joined) != new.entry.etag {
+    uploads::remove_upload(tx, changes, &state.bucket, key, id)?;
+    let count = changes.removed.len();
+    changes
+        .removed
+        .retain(|file| !object.files.contains(&file.name));
+    if count - changes.removed.len() != object.files.len() {
         let text = "A part was replaced while the upload was being completed.";
         return Err(s3_error!(InvalidPart, "{text}").into());
     }
@@ -264,54 +304,30 @@ pub(super) async fn complete(
     let listed = input.multipart_upload.and_then(|upload| upload.parts);
     let listed = listed.unwrap_or_default();
     let condition = WriteCondition::new(input.if_match, input.if_none_match)?;
-    let (size, kind) = (input.mpu_object_size, input.checksum_type);
+    let size = input.mpu_object_size;
+    let declared = Checksum {
+        checksum_crc32: input.checksum_crc32,
+        checksum_crc32c: input.checksum_crc32c,
+        checksum_crc64nvme: input.checksum_crc64nvme,
+        checksum_sha1: input.checksum_sha1,
+        checksum_sha256: input.checksum_sha256,
+        checksum_type: input.checksum_type,
+    };
     let upload = UploadRef {
         bucket: input.bucket.clone(),
         key: input.key.clone(),
         id: input.upload_id,
     };
     let wanted = upload.clone();
-    let check = move |_: &BucketStore, tx: &Transaction<'_>| {
-        plan(tx, &wanted, &listed, size, kind.as_ref())
-    };
-    let planned = store.read(check.clone()).await?;
-    let (mut entry, parts, algorithm) = (planned.entry, planned.parts, planned.algorithm);
-    let reservation = store.reserve(&input.bucket).await?;
-    // Join the parts outside the transaction, so that other requests can continue.
-    let secret = planned
-        .secret
-        .and_then(|encrypted| store.files.decrypt_secret(&encrypted));
-    let of_whole = algorithm.as_deref().unwrap_or(DEFAULT_ALGORITHM);
-    let joined = match store
-        .files
-        .join(reservation, planned.files, of_whole, secret)
-        .await
-    {
-        Ok(joined) => joined,
-        Err(error) => {
-            // Another request may have deleted the parts, which has an error of its own.
-            store.read(check).await?;
-            return Err(error.into());
-        }
-    };
-    let whole = joined.sum.filter(|_| algorithm.is_some());
-    entry.sum = entry.sum.or(whole);
+    // The plan takes no lock, because the checksum of many parts takes a while.
+    let planned = store.read(move |_, tx| plan(tx, &wanted, &listed, size, &declared));
+    let object = planned.await?;
+    let entry = &object.new.entry;
     let sum = entry.sum.as_ref().map(Checksum::from).unwrap_or_default();
-    let (shown, etag) = (
-        EncryptionInfo::new(entry.customer.as_ref(), &entry.attributes),
-        entry.etag.clone(),
-    );
-    let object = JoinedObject {
-        numbers: parts.iter().map(|part| part.number).collect(),
-        new: NewVersion {
-            file: Some(joined.file.draft.name.clone()),
-            entry,
-            parts: Some(serde_json::to_string(&parts).map_err(RequestError::from)?),
-        },
-    };
-    let completed = store.commit(Some(joined.file), move |store, tx, changes| {
-        finish(store, tx, changes, &upload, &condition, &object)
-    });
+    let shown = EncryptionInfo::new(entry.customer.as_ref(), &entry.attributes);
+    let etag = entry.etag.clone();
+    let completed = store
+        .write(move |store, tx, changes| finish(store, tx, changes, &upload, &condition, &object));
     let (version_id, expiration) = completed.await?;
     Ok(CompleteMultipartUploadOutput {
         location: Some(format!("/{}/{}", input.bucket, lists::encoded(&input.key))),
@@ -330,4 +346,37 @@ pub(super) async fn complete(
         ssekms_key_id: shown.kms_key,
         ..CompleteMultipartUploadOutput::default()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_crcs_of_parts_combine_to_that_of_their_content() {
+        for algorithm in ["CRC32", "CRC32C", "CRC64NVME"] {
+            let sum = |text: &str| {
+                DeclaredDigests::with_algorithm(algorithm)
+                    .sum(text.as_bytes())
+                    .unwrap()
+            };
+            for texts in [&[""][..], &["a"], &["first", "second part", "3", ""]] {
+                let part = |text: &&str| StoredPart {
+                    number: 1,
+                    modified: 0,
+                    size: text.len().try_into().unwrap(),
+                    etag: String::new(),
+                    file: String::new(),
+                    sum: sum(text),
+                };
+                let parts: Vec<_> = texts.iter().map(part).collect();
+                let combined = combined_checksum(&Vec::from_iter(&parts), algorithm);
+                assert_eq!(
+                    combined.ok(),
+                    sum(&texts.concat()),
+                    "{algorithm} of {texts:?}"
+                );
+            }
+        }
+    }
 }

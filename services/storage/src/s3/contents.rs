@@ -95,7 +95,11 @@ pub(super) struct Draft {
 /// A file that stays readable until this is dropped, also if its object is deleted.
 #[derive(Debug)]
 pub(super) enum OpenFile {
-    Local(Arc<File>),
+    /// A file in a directory. It holds no descriptor, because an object can have 10,000 files.
+    Local {
+        path: PathBuf,
+        _guard: ActiveFile,
+    },
     Inline(Vec<u8>),
     Shared(ActiveFile),
 }
@@ -275,7 +279,10 @@ impl Contents {
         size: u64,
     ) -> Result<OpenFile, RequestError> {
         Ok(match &self.place {
-            Place::Directory(dir) => OpenFile::Local(Arc::new(File::open(dir.join(name))?)),
+            Place::Directory(dir) => OpenFile::Local {
+                path: dir.join(name),
+                _guard: ActiveFile::new(&self.local, name),
+            },
             _ if self.is_inline(size) => {
                 OpenFile::Inline(read_chunk(tx, name, 0, &(0..STORED_CHUNK_BYTES))?)
             }
@@ -306,10 +313,10 @@ impl Contents {
     pub(super) async fn delete(&self, name: String) -> Result<(), RequestError> {
         match &self.place {
             Place::Directory(dir) => {
-                let (path, opening) = (dir.join(name), Arc::clone(&self.opening));
+                let (path, contents) = (dir.join(&name), self.clone());
                 let removed = blocking::run(move || {
-                    drop(opening.write());
-                    fs::remove_file(path)
+                    drop(contents.opening.write());
+                    contents.local.remove(&name, path)
                 });
                 match removed.await? {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),

@@ -50,11 +50,6 @@ impl FileSecret {
         Some(Self(secret.try_into().ok()?))
     }
 
-    /// Returns a vault whose key is derived from this secret.
-    pub(super) fn vault(&self) -> Vault {
-        Vault::new([hex::encode(self.0).as_str()], "")
-    }
-
     fn key(&self, file: &str) -> Result<LessSafeKey, Unspecified> {
         let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), file.as_bytes());
         let key = UnboundKey::new(&AES_256_GCM, derived.as_ref())?;

@@ -55,7 +55,7 @@ pub(super) enum RequestError {
     Store(#[from] StoreError),
     #[error("the S3 server that stores the contents of objects is unavailable")]
     ObjectServer(#[source] object_store::Error),
-    #[error("a file of an object")]
+    #[error("a file of an object cannot be read or written")]
     File(#[from] io::Error),
     #[error("an entry of the index")]
     Entry(#[from] serde_json::Error),

@@ -1,6 +1,7 @@
 //! Writing and reading the files that hold the contents of objects: encryption, digests and the
 //! reservation of space. `contents` stores their bytes.
 
+use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
@@ -20,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use super::contents::{Contents, Draft, OpenFile};
 use super::encryption::{self, FileDecryptor, FileEncryptor, FileSecret};
-use super::error::RequestError;
+use super::error::{self, RequestError};
 use super::garbage::FileRef;
 use super::store::turn_owner;
 use crate::space::{BLOCK_BYTES, Reservation, Unwritten};
@@ -70,6 +71,8 @@ pub(super) struct DeclaredDigests {
     /// The algorithm to use. Clients may declare it without a checksum.
     pub(super) algorithm: Option<String>,
     pub(super) checksum: Checksum,
+    /// Whether the checksum of [`DEFAULT_ALGORITHM`] is computed too.
+    pub(super) needs_default: bool,
 }
 
 /// A file that was written completely.
@@ -79,13 +82,14 @@ pub(super) struct WrittenFile {
     pub(super) size: u64,
     pub(super) md5: [u8; 16],
     pub(super) sum: Option<ChecksumValue>,
+    /// The checksum of [`DEFAULT_ALGORITHM`], if it was computed.
+    pub(super) default_sum: Option<ChecksumValue>,
 }
 
 /// The encryption and the digests of a file whose content is not complete yet.
 struct FileEncoder {
     sealer: FileEncryptor,
-    /// `None` for joined parts, which need no MD5 and may exceed `FILE_MAX_BYTES`.
-    md5: Option<md5::Context>,
+    md5: md5::Context,
     sums: ChecksumHasher,
     size: u64,
     reservation: Reservation,
@@ -94,12 +98,10 @@ struct FileEncoder {
 impl FileEncoder {
     fn add(&mut self, content: &[u8], is_last: bool) -> Result<Unwritten, RequestError> {
         self.size += content.len() as u64;
-        if let Some(md5) = &mut self.md5 {
-            if self.size > FILE_MAX_BYTES {
-                return Err(s3_error!(EntityTooLarge).into());
-            }
-            md5.consume(content);
+        if self.size > FILE_MAX_BYTES {
+            return Err(s3_error!(EntityTooLarge).into());
         }
+        self.md5.consume(content);
         let unwritten = self.reservation.grow(content.len() as u64)?;
         self.sums.update(content);
         self.sealer.add(content)?;
@@ -117,7 +119,6 @@ struct NewFile {
     length: u64,
     declared: DeclaredDigests,
     secret: FileSecret,
-    is_joined: bool,
 }
 
 /// Returns a client's body. It may be read again after an error, and after its end.
@@ -138,7 +139,7 @@ async fn read_piece(body: &mut PieceStream, size: usize) -> Result<Vec<u8>, Requ
 }
 
 /// An open file, from which plaintext can be read by range.
-pub(super) struct FileReader {
+struct FileReader {
     contents: Contents,
     owner: String,
     file: OpenFile,
@@ -159,9 +160,9 @@ impl FileReader {
         let decrypted = blocking::run(move || {
             let range = encryption::length(stored.start)?..encryption::length(stored.end)?;
             match &self.file {
-                OpenFile::Local(file) => {
+                OpenFile::Local { path, .. } => {
                     encrypted.resize(range.len(), 0);
-                    file.read_exact_at(&mut encrypted, stored.start)?;
+                    File::open(path)?.read_exact_at(&mut encrypted, stored.start)?;
                 }
                 OpenFile::Inline(chunk) => {
                     let bytes = chunk.get(range).ok_or(io::ErrorKind::UnexpectedEof)?;
@@ -175,10 +176,7 @@ impl FileReader {
     }
 
     /// Returns a range of the plaintext.
-    pub(super) fn pieces(self, range: Range<u64>) -> PieceStream {
-        if range.is_empty() {
-            return stream::empty().boxed();
-        }
+    fn pieces(self, range: Range<u64>) -> PieceStream {
         let (size, reader) = (self.contents.piece_bytes(), Arc::new(self));
         let Range { start, end } = range;
         let pieces = stream::iter(start / size..end.div_ceil(size)).map(move |piece| {
@@ -188,36 +186,54 @@ impl FileReader {
     }
 }
 
+/// The open files of an object, each with the object's bytes that it holds.
+pub(super) struct ObjectReader(Vec<(Range<u64>, FileReader)>);
+
+fn intersection(one: &Range<u64>, other: &Range<u64>) -> Option<Range<u64>> {
+    Some(one.start.max(other.start)..one.end.min(other.end)).filter(|both| !both.is_empty())
+}
+
+impl ObjectReader {
+    /// Returns a range of the plaintext. It must lie within the range that was opened.
+    pub(super) fn pieces(self, range: Range<u64>) -> PieceStream {
+        let files = self.0.into_iter().filter_map(move |(held, file)| {
+            let Range { start, end } = intersection(&held, &range)?;
+            Some(file.pieces(start - held.start..end - held.start))
+        });
+        stream::iter(files).flatten().boxed()
+    }
+}
+
 impl FileStore {
     pub(super) fn new(contents: Contents, secret: FileSecret) -> Self {
         Self { contents, secret }
     }
 
-    /// Opens a file that the snapshot references. If `secret` is `None`, the file is decrypted with
-    /// the cluster's secret. `owner` is the account in whose turns it is read.
+    /// Opens those of an object's files that hold a range. The snapshot must reference them. If
+    /// `secret` is `None`, they are decrypted with the cluster's secret. `owner` is the account in
+    /// whose turns they are read.
     pub(super) fn open(
         &self,
         tx: &Transaction<'_>,
-        file: &FileRef,
+        files: &[FileRef],
+        range: &Range<u64>,
         secret: Option<&FileSecret>,
         owner: &str,
-    ) -> Result<FileReader, RequestError> {
-        Ok(FileReader {
-            contents: self.contents.clone(),
-            owner: owner.to_owned(),
-            file: self.contents.open_file(tx, &file.name, file.size)?,
-            decryptor: FileDecryptor::new(&file.name, file.size, secret.unwrap_or(&self.secret))?,
-        })
-    }
-
-    /// Returns an object's secret encrypted, as a string that only this cluster can decrypt.
-    pub(super) fn encrypt_secret(&self, secret: &FileSecret) -> io::Result<String> {
-        secret.encrypted(&self.secret.vault(), &self.contents.node_env.random)
-    }
-
-    /// Decrypts a secret that `encrypt_secret` returned.
-    pub(super) fn decrypt_secret(&self, encrypted: &str) -> Option<FileSecret> {
-        FileSecret::open(&self.secret.vault(), encrypted)
+    ) -> Result<ObjectReader, RequestError> {
+        let (mut readers, mut held) = (Vec::new(), 0..0);
+        for FileRef { name, size } in files {
+            held = held.end..held.end + size;
+            if intersection(&held, range).is_some() {
+                let reader = FileReader {
+                    contents: self.contents.clone(),
+                    owner: owner.to_owned(),
+                    file: self.contents.open_file(tx, name, *size)?,
+                    decryptor: FileDecryptor::new(name, *size, secret.unwrap_or(&self.secret))?,
+                };
+                readers.push((held.clone(), reader));
+            }
+        }
+        Ok(ObjectReader(readers))
     }
 
     fn new_file(
@@ -231,7 +247,6 @@ impl FileStore {
             length: 0,
             declared,
             secret: secret.unwrap_or(&self.secret).clone(),
-            is_joined: false,
         }
     }
 
@@ -274,41 +289,6 @@ impl FileStore {
         Ok(Box::pin(self.write_pieces(new, &mut source)).await?)
     }
 
-    /// Concatenates files into a new one, and computes the checksum of the whole but no MD5. The
-    /// input files and the new file all use the same secret.
-    pub(super) async fn join(
-        &self,
-        reservation: Reservation,
-        parts: Vec<FileRef>,
-        algorithm: &str,
-        secret: Option<FileSecret>,
-    ) -> Result<WrittenFile, RequestError> {
-        let declared = DeclaredDigests::with_algorithm(algorithm);
-        let mut new = self.new_file(reservation.replacing(), declared, secret.as_ref());
-        new.is_joined = true;
-        let mut source = self.clone().concatenate(parts, secret);
-        Box::pin(self.write_pieces(new, &mut source)).await
-    }
-
-    /// Returns the plaintext of several files. Each is opened when it is reached.
-    fn concatenate(self, files: Vec<FileRef>, secret: Option<FileSecret>) -> PieceStream {
-        let open = move |file: FileRef| self.clone().read_whole(file, secret.clone());
-        stream::iter(files).then(open).try_flatten().boxed()
-    }
-
-    async fn read_whole(
-        self,
-        file: FileRef,
-        secret: Option<FileSecret>,
-    ) -> Result<PieceStream, RequestError> {
-        let (store, size) = (self.contents.store.clone(), file.size);
-        let (owner, reader) = (turn_owner(), turn_owner());
-        let opened = store.read(&owner, move |tx| {
-            self.open(tx, &file, secret.as_ref(), &reader)
-        });
-        Ok(opened.await?.pieces(0..size))
-    }
-
     /// Blocking threads do the computing, so that other requests continue.
     async fn write_pieces(
         &self,
@@ -330,7 +310,7 @@ impl FileStore {
             let draft = contents.draft(owner)?;
             let encoder = FileEncoder {
                 sealer: FileEncryptor::new(&draft.name, &new.secret)?,
-                md5: (!new.is_joined).then(md5::Context::new),
+                md5: md5::Context::new(),
                 sums,
                 size: 0,
                 reservation,
@@ -367,9 +347,13 @@ impl FileStore {
             reservation,
             ..
         } = *encoder;
-        let md5: [u8; 16] = md5.map_or([0; 16], |md5| md5.compute().0);
+        let (md5, sums) = (md5.compute().0, sums.finalize());
         Ok(WrittenFile {
-            sum: declared.check(&md5, &sums.finalize())?,
+            sum: declared.check(&md5, &sums)?,
+            default_sum: sums.checksum_crc64nvme.map(|value| ChecksumValue {
+                algorithm: DEFAULT_ALGORITHM.to_owned(),
+                value,
+            }),
             file: DraftFile {
                 draft,
                 _reservation: reservation,
@@ -439,8 +423,16 @@ impl DeclaredDigests {
         self.requested_algorithm().or(Some(DEFAULT_ALGORITHM))
     }
 
-    /// Validates the format of the declared checksum.
+    /// Validates the format of the declared digests.
     fn check_form(&self) -> S3Result<()> {
+        let has_length = |text: &str, length| {
+            let bytes = BASE64_STANDARD.decode(text);
+            bytes.is_ok_and(|bytes| bytes.len() == length)
+        };
+        if let Some(md5) = self.md5.as_deref().filter(|md5| !has_length(md5, 16)) {
+            let invalid = s3_error!(InvalidDigest, "The Content-MD5 you specified was invalid.");
+            return Err(error::with(invalid, [("Content-MD5", md5)]));
+        }
         let sums = Self::sums(&self.checksum).into_iter();
         let named: Vec<_> = sums.filter_map(|(name, sum)| Some((name, sum?))).collect();
         if named.len() > 1 {
@@ -455,8 +447,7 @@ impl DeclaredDigests {
                 "CRC64NVME" => 8,
                 _ => 4,
             };
-            let bytes = BASE64_STANDARD.decode(sum);
-            if !bytes.is_ok_and(|bytes| bytes.len() == length) {
+            if !has_length(sum, length) {
                 let name = name.to_lowercase();
                 let text = format!("Value for x-amz-checksum-{name} header is invalid.");
                 return Err(s3_error!(InvalidRequest, "{text}"));
@@ -466,7 +457,10 @@ impl DeclaredDigests {
     }
 
     pub(super) fn hasher(&self) -> S3Result<ChecksumHasher> {
-        let mut hasher = ChecksumHasher::default();
+        let mut hasher = ChecksumHasher {
+            crc64nvme: self.needs_default.then(s3s::crypto::Checksum::new),
+            ..ChecksumHasher::default()
+        };
         match self.algorithm() {
             None => {}
             Some("CRC32") => hasher.crc32 = Some(s3s::crypto::Checksum::new()),

@@ -5,10 +5,11 @@
 //! replaces it. A server postpones the files that it is writing or reading. A collector first marks
 //! a row, which makes the commit of that draft fail, and then deletes the file and the row.
 //!
-//! A directory has one server, whose readers have their files open. So a file is deleted right
-//! after the commit unless a backup runs, and the next start deletes what a crash has left.
+//! A directory has one server. So a file is deleted right after the commit, or by its last reader,
+//! unless a backup runs. The next start deletes what a crash has left.
 
 use std::collections::{BTreeMap, HashSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,16 +44,32 @@ pub(super) struct FileRef {
     pub(super) size: u64,
 }
 
-/// The files of a shared place that concern this server.
+#[derive(Debug, Default)]
+struct FileUse {
+    /// The number of running requests that use the file.
+    requests: usize,
+    /// The file in a directory, if the last request must delete it.
+    deleted: Option<PathBuf>,
+}
+
+/// The files that concern this server.
 #[derive(Debug, Default)]
 pub(super) struct LocalFiles {
-    /// The number of running requests that use each file.
-    active: Mutex<BTreeMap<String, usize>>,
+    active: Mutex<BTreeMap<String, FileUse>>,
     /// The drafts of failed requests. They count for no account, so they are deleted early.
     abandoned: Mutex<Vec<String>>,
 }
 
 impl LocalFiles {
+    /// Deletes a file in a directory, now or after its last reader. This function blocks.
+    pub(super) fn remove(&self, name: &str, path: PathBuf) -> std::io::Result<()> {
+        if let Some(file) = self.active.lock().get_mut(name) {
+            file.deleted = Some(path);
+            return Ok(());
+        }
+        std::fs::remove_file(path)
+    }
+
     pub(super) fn abandon(&self, name: &str) {
         let mut abandoned = self.abandoned.lock();
         if abandoned.len() < ABANDONED_MAX {
@@ -70,7 +87,8 @@ pub(super) struct ActiveFile {
 
 impl ActiveFile {
     pub(super) fn new(local: &Arc<LocalFiles>, name: &str) -> Self {
-        *local.active.lock().entry(name.to_owned()).or_default() += 1;
+        let mut active = local.active.lock();
+        active.entry(name.to_owned()).or_default().requests += 1;
         Self {
             local: Arc::clone(local),
             name: name.to_owned(),
@@ -81,11 +99,14 @@ impl ActiveFile {
 impl Drop for ActiveFile {
     fn drop(&mut self) {
         let mut active = self.local.active.lock();
-        match active.get_mut(&self.name) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => {
-                active.remove(&self.name);
-            }
+        if let Some(file) = active.get_mut(&self.name).filter(|file| file.requests > 1) {
+            file.requests -= 1;
+            return;
+        }
+        let deleted = active.remove(&self.name).and_then(|file| file.deleted);
+        drop(active);
+        if let Some(path) = deleted {
+            contents::remove(&path);
         }
     }
 }

@@ -88,6 +88,7 @@ macro_rules! declared {
                 checksum_sha256: $input.checksum_sha256.take(),
                 checksum_type: None,
             },
+            needs_default: false,
         }
     };
 }

@@ -1,5 +1,5 @@
 //! The parts of objects that were uploaded in parts. They can be read individually, and clients ask
-//! for their sizes and checksums.
+//! for their sizes and checksums. Each keeps the file that its upload wrote.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,10 +14,11 @@ use serde::{Deserialize, Serialize};
 use super::customer_keys::customer_key;
 use super::error::{self, RequestError};
 use super::files::ChecksumValue;
+use super::garbage::FileRef;
 use super::reading::{self, ByteSelection, ObjectRequest, ReadCondition};
 use super::store::BucketStore;
 use super::versions::{Version, timestamp};
-use crate::store::{Transaction, params};
+use crate::store::{StoreError, Transaction, params};
 
 /// The maximum number of parts per response.
 const PAGE_MAX: i32 = 1_000;
@@ -27,23 +28,44 @@ const PAGE_MAX: i32 = 1_000;
 pub(super) struct Part {
     pub(super) number: i32,
     pub(super) size: i64,
+    pub(super) file: String,
     /// The checksum, if the object has a composite checksum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) sum: Option<ChecksumValue>,
 }
 
 /// Returns the parts of an object. It has none if it was written in a single request.
-fn read(tx: &Transaction<'_>, bucket: &str, version: &Version) -> Result<Vec<Part>, RequestError> {
+fn read(tx: &Transaction<'_>, bucket: &str, version: &Version) -> Result<Vec<Part>, StoreError> {
+    if !version.entry.has_parts {
+        return Ok(Vec::new());
+    }
     let sql = "SELECT parts FROM s3_versions WHERE bucket = $1 AND key = $2 AND ordinal = $3";
     let values = params![bucket, version.key.as_bytes(), version.ordinal];
-    let parts = tx
-        .first::<(Option<String>,)>(sql, values)?
-        .and_then(|row| row.0);
-    let parts = parts.map(|parts| serde_json::from_str(&parts));
-    Ok(parts.transpose()?.unwrap_or_default())
+    let (parts,) = tx.first::<(String,)>(sql, values)?.unwrap_or_default();
+    Ok(serde_json::from_str(&parts)?)
 }
 
-/// Returns the byte range of a part within its object, and the object's number of parts.
+/// Returns the files of a version, in the order of their content. A delete marker has none.
+pub(super) fn files(
+    tx: &Transaction<'_>,
+    bucket: &str,
+    version: &Version,
+) -> Result<Vec<FileRef>, StoreError> {
+    if !version.entry.has_parts {
+        let size = version.entry.size;
+        return Ok(Vec::from_iter(
+            version.file.clone().map(|name| FileRef { name, size }),
+        ));
+    }
+    let file = |part: Part| FileRef {
+        name: part.file,
+        size: part.size.unsigned_abs(),
+    };
+    Ok(read(tx, bucket, version)?.into_iter().map(file).collect())
+}
+
+/// Returns the byte range of a part within its object, and the object's number of parts. `number`
+/// counts from 1, also if the numbers of the upload had gaps.
 pub(super) fn range(
     tx: &Transaction<'_>,
     bucket: &str,
@@ -55,9 +77,9 @@ pub(super) fn range(
         return Ok((0..version.entry.size, None));
     }
     let mut start = 0;
-    for part in &parts {
+    for (position, part) in (1..).zip(&parts) {
         let end = start + u64::try_from(part.size).unwrap_or(0);
-        if part.number == number {
+        if position == number {
             return Ok((start..end, i32::try_from(parts.len()).ok()));
         }
         start = end;
@@ -127,7 +149,6 @@ pub(super) async fn attributes_of(
         ));
     }
     let customer = customer_key!(input)?;
-    let bucket = input.bucket.clone();
     let request = ObjectRequest {
         bucket: input.bucket,
         key: input.key,
@@ -136,8 +157,8 @@ pub(super) async fn attributes_of(
         selection: ByteSelection::All,
         customer,
     };
-    let found = reading::find(store, request, move |tx, version, _| {
-        read(tx, &bucket, version)
+    let found = reading::find(store, request, |object| {
+        Ok(read(object.tx, object.bucket, object.version)?)
     });
     let found = found.await?;
     let (version, version_id, parts) = (found.version, found.version_id, found.detail);
@@ -178,6 +199,7 @@ mod tests {
         let part = |number, has_sum: bool| Part {
             number,
             size: 5,
+            file: String::new(),
             sum: has_sum.then(|| ChecksumValue {
                 algorithm: "SHA256".to_owned(),
                 value: "x".to_owned(),

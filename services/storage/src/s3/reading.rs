@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use futures::TryStreamExt as _;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use s3s::dto::*;
@@ -12,10 +12,10 @@ use s3s::{Body, S3Response, S3Result, s3_error};
 use super::customer_keys::{self, CustomerKey, EncryptionInfo, customer_key};
 use super::encryption::FileSecret;
 use super::error::{self, RequestError};
-use super::files::{FileReader, PieceStream};
+use super::files::{ObjectReader, PieceStream};
 use super::objects::precondition_failed;
 use super::store::{BucketStore, turn_owner};
-use super::versions::{self, KeyState, Version, timestamp};
+use super::versions::{KeyState, Version, timestamp};
 use super::{archive, lifecycle, metadata, parts};
 use crate::store::Transaction;
 
@@ -113,7 +113,7 @@ pub(super) struct ObjectRequest {
 }
 
 /// An object that a request found, with the requested part of it.
-pub(super) struct OpenedObject<T = FileReader> {
+pub(super) struct OpenedObject<T = ObjectReader> {
     pub(super) version: Version,
     pub(super) version_id: Option<String>,
     pub(super) range: std::ops::Range<u64>,
@@ -121,6 +121,15 @@ pub(super) struct OpenedObject<T = FileReader> {
     expiration: Option<String>,
     /// The data that was read in the same snapshot as the version.
     pub(super) detail: T,
+}
+
+/// An object in the snapshot in which it was found.
+pub(super) struct ObjectSnapshot<'a, 'b> {
+    pub(super) tx: &'a Transaction<'b>,
+    pub(super) bucket: &'a str,
+    pub(super) version: &'a Version,
+    range: &'a std::ops::Range<u64>,
+    secret: Option<&'a FileSecret>,
 }
 
 /// Finds an object, and reads a detail of it.
@@ -131,8 +140,7 @@ pub(super) async fn find<T, F>(
 ) -> S3Result<OpenedObject<T>>
 where
     T: Send + 'static,
-    F: Fn(&Transaction<'_>, &Version, Option<&FileSecret>) -> Result<T, RequestError>,
-    F: Send + 'static,
+    F: Fn(ObjectSnapshot<'_, '_>) -> Result<T, RequestError> + Send + 'static,
 {
     let found = store.read(move |store, tx| {
         let ObjectRequest {
@@ -154,7 +162,13 @@ where
             None => lifecycle::expiration(&state.bucket, key, &version.entry, version.modified)?,
         };
         Ok(OpenedObject {
-            detail: detail(tx, &version, secret.as_ref())?,
+            detail: detail(ObjectSnapshot {
+                tx,
+                bucket,
+                version: &version,
+                range: &range,
+                secret: secret.as_ref(),
+            })?,
             version_id: state.shown_id(&version.version),
             version,
             range,
@@ -165,22 +179,22 @@ where
     found.await
 }
 
-/// Finds an object and opens its file.
+/// Finds an object and opens its files.
 pub(super) async fn open(
     store: &Arc<BucketStore>,
     request: ObjectRequest,
 ) -> S3Result<OpenedObject> {
     let (files, owner) = (store.files.clone(), turn_owner());
-    let found = find(store, request, move |tx, version, secret| {
-        let file = version.file_ref().ok_or_else(versions::not_allowed)?;
-        files.open(tx, &file, secret, &owner)
+    let found = find(store, request, move |object| {
+        let all = parts::files(object.tx, object.bucket, object.version)?;
+        files.open(object.tx, &all, object.range, object.secret, &owner)
     });
     found.await
 }
 
-/// Finds an object without reading its file.
+/// Finds an object without reading its files.
 async fn describe(store: &Arc<BucketStore>, request: ObjectRequest) -> S3Result<OpenedObject<()>> {
-    find(store, request, |_, _, _| Ok(())).await
+    find(store, request, |_| Ok(())).await
 }
 
 impl OpenedObject {
@@ -188,13 +202,16 @@ impl OpenedObject {
         self.detail.pieces(self.range)
     }
 
-    /// Returns the content as the body of a response.
-    fn content(self) -> StreamingBlob {
-        let frames = self.pieces().map_ok(Frame::data).map_err(|error| {
+    /// Returns the content as the body of a response. It reads the first piece now, so that an
+    /// unavailable server or a lost file gives an error instead of a body that is cut off.
+    async fn content(self) -> Result<StreamingBlob, RequestError> {
+        let mut pieces = self.pieces();
+        let first = stream::iter(pieces.try_next().await?.map(Ok));
+        let frames = first.chain(pieces).map_ok(Frame::data).map_err(|error| {
             tracing::error!(?error, "the content of an object cannot be read");
             io::Error::from(error)
         });
-        StreamingBlob::from(Body::http_body_unsync(StreamBody::new(frames)))
+        Ok(Body::http_body_unsync(StreamBody::new(frames)).into())
     }
 }
 
@@ -233,7 +250,7 @@ macro_rules! described {
         let (start, end) = (found.range.start, found.range.end);
         let sum = entry.sum.filter(|_| has_sum && end - start == size);
         let sum = sum.as_ref().map(Checksum::from).unwrap_or_default();
-        let is_whole = matches!(selection, ByteSelection::All) || size == 0;
+        let is_whole = matches!(selection, ByteSelection::All) || start == end;
         let expires = own
             .expires
             .and_then(|at| time::OffsetDateTime::from_unix_timestamp(at).ok());
@@ -286,8 +303,9 @@ pub(super) async fn get(
 ) -> S3Result<S3Response<GetObjectOutput>> {
     let (found, response, tags) = described!(GetObjectOutput, open, store, input);
     archive::check(&found.version.entry, store.now())?;
+    let body = Some(found.content().await?);
     Ok(response.map_output(|output| GetObjectOutput {
-        body: Some(found.content()),
+        body,
         tag_count: i32::try_from(tags).ok().filter(|count| *count > 0),
         ..output
     }))

@@ -33,6 +33,7 @@ on_both_engines!(
     requests_behave_as_on_aws,
     files_in_a_directory_live_as_long_as_their_objects,
     a_body_of_unknown_length_stops_at_the_quota_also_after_a_restart,
+    the_parts_of_a_deleted_object_stay_for_its_download,
     usage_equals_a_recount,
     two_servers_share_the_database,
     two_servers_share_an_object_server,
@@ -347,7 +348,7 @@ async fn files_in_a_directory_live_as_long_as_their_objects(database: &TestDatab
     put(&store, "k", &content).await.unwrap();
     assert_eq!(files(database), 1, "the replaced file is deleted");
     let wrong = PutObjectInput {
-        content_md5: Some("wrong".to_owned()),
+        content_md5: Some("AAAAAAAAAAAAAAAAAAAAAA==".to_owned()),
         ..put_input("k", "")
     };
     assert_eq!(try_put(&store, wrong).await.unwrap_err(), "BadDigest");
@@ -553,7 +554,8 @@ async fn two_servers_share(database: &TestDatabase, place: Place) {
     Box::pin(conditional_puts_have_one_winner(one, other)).await;
     Box::pin(a_download_survives_an_overwrite(one, other)).await;
     Box::pin(a_collected_draft_is_not_committed(one, other)).await;
-    Box::pin(chunks_are_joined_and_backed_up(one, other)).await;
+    Box::pin(parts_become_an_object_and_are_backed_up(one, other)).await;
+    Box::pin(a_lost_file_gives_an_error_before_the_body(one)).await;
 }
 
 async fn conditional_puts_have_one_winner(one: &Arc<BucketStore>, other: &Arc<BucketStore>) {
@@ -610,7 +612,10 @@ async fn a_collected_draft_is_not_committed(one: &Arc<BucketStore>, other: &Arc<
     assert_eq!(rejected.code().as_str(), "ServiceUnavailable");
 }
 
-async fn chunks_are_joined_and_backed_up(one: &Arc<BucketStore>, other: &Arc<BucketStore>) {
+async fn parts_become_an_object_and_are_backed_up(
+    one: &Arc<BucketStore>,
+    other: &Arc<BucketStore>,
+) {
     for size in [0, MIB] {
         put(one, "k", &pattern(size)).await.unwrap();
         assert!(read(other, "k").await == pattern(size).as_bytes(), "{size}");
@@ -620,24 +625,61 @@ async fn chunks_are_joined_and_backed_up(one: &Arc<BucketStore>, other: &Arc<Buc
     put_part(other, "k", &id, 2, &content[5 * MIB + 1..]).await;
     assert_eq!(export(&one.files.contents).await.len(), 3);
     complete(other, "k", &id, 2).await;
-    assert_eq!(chunks_after(one, 1).await, 6);
+    assert_eq!(chunks_after(one, 1).await, 7);
 
-    let (name, bytes) = export(&one.files.contents).await.remove(0);
-    let target = other.files.contents.clone();
-    target.delete(name.clone()).await.unwrap();
+    let (exported, target) = (
+        export(&one.files.contents).await,
+        other.files.contents.clone(),
+    );
+    for (name, _) in &exported {
+        target.delete(name.clone()).await.unwrap();
+    }
     assert_eq!(chunks_after(one, 1).await, 0);
     let imported = blocking::run(move || {
         assert!(target.import("../name", 0, &mut std::io::empty()).is_err());
-        target.import(&name, bytes.len() as u64, &mut bytes.as_slice())
+        exported.iter().try_for_each(|(name, bytes)| {
+            target.import(name, bytes.len() as u64, &mut bytes.as_slice())
+        })
     });
     imported.await.unwrap().unwrap();
     assert!(read(one, "k").await == content.as_bytes());
-    let input = GetObjectInput {
-        range: Some(Range::parse("bytes=1048570-1148580").unwrap()),
-        ..get_input("k")
-    };
-    let found = body(reading::get(one, input).await.unwrap().output).await;
-    assert!(found == content.as_bytes()[1_048_570..=1_148_580]);
+    // Across two chunks, across the parts, and within the last part.
+    for (first, last) in [
+        (MIB - 6, MIB + 100_000),
+        (5 * MIB - 1, 5 * MIB + 1),
+        (5 * MIB + 2, 5 * MIB + 9),
+    ] {
+        let input = GetObjectInput {
+            range: Some(Range::parse(&format!("bytes={first}-{last}")).unwrap()),
+            ..get_input("k")
+        };
+        let found = body(reading::get(one, input).await.unwrap().output).await;
+        assert!(found == content.as_bytes()[first..=last], "{first}");
+    }
+    delete(one, "k", None).await;
+    assert_eq!(chunks_after(one, 1).await, 0);
+}
+
+async fn a_lost_file_gives_an_error_before_the_body(store: &Arc<BucketStore>) {
+    for (name, _) in export(&store.files.contents).await {
+        store.files.contents.delete(name).await.unwrap();
+    }
+    let error = reading::get(store, get_input("k")).await.unwrap_err();
+    assert_eq!(error.code().as_str(), "InternalError");
+}
+
+async fn the_parts_of_a_deleted_object_stay_for_its_download(database: &TestDatabase) {
+    let store = &with_bucket(database).await;
+    let (id, content) = (create_upload(store, "k").await, pattern(5 * MIB + 10));
+    for (number, part) in (1..).zip([&content[..5 * MIB], &content[5 * MIB..], "not listed"]) {
+        put_part(store, "k", &id, number, part).await;
+    }
+    complete(store, "k", &id, 2).await;
+    assert_eq!(files(database), 2);
+    let download = reading::get(store, get_input("k")).await.unwrap().output;
+    delete(store, "k", None).await;
+    assert!(body(download).await == content.as_bytes());
+    assert_eq!(files(database), 0);
 }
 
 async fn a_body_that_differs_from_its_signed_digest_has_its_own_error(store: &Arc<BucketStore>) {

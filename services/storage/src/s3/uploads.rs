@@ -1,4 +1,4 @@
-//! Multipart uploads. Each part is a file, and `completion` joins the files. Source:
+//! Multipart uploads. Each part is a file, which `completion` passes to the object. Source:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/mpuoverview.html>
 
 use std::sync::Arc;
@@ -39,9 +39,6 @@ pub(super) struct Upload {
     /// The SSE-C data of the upload. If it is set, each part must be sent with the same
     /// customer-provided key.
     pub(super) customer: Option<CustomerEncryption>,
-    /// The file secret of an SSE-C upload, encrypted with the cluster's secret. This copy is needed
-    /// because `CompleteMultipartUpload` is sent without the customer's key.
-    pub(super) secret: Option<String>,
 }
 
 impl Upload {
@@ -126,10 +123,21 @@ fn check_kind(algorithm: Option<&str>, kind: Option<&ChecksumType>) -> S3Result<
     }
 }
 
+/// Rejects a key that XML cannot represent, because the responses about an upload contain it.
+fn check_key(key: &str) -> S3Result<()> {
+    let is_valid = |c| matches!(c, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..);
+    if key.chars().all(is_valid) {
+        return Ok(());
+    }
+    let text = "The key of a multipart upload must have only characters that XML allows.";
+    Err(s3_error!(InvalidArgument, "{text}"))
+}
+
 pub(super) async fn create(
     store: &Arc<BucketStore>,
     mut input: CreateMultipartUploadInput,
 ) -> S3Result<CreateMultipartUploadOutput> {
+    check_key(&input.key)?;
     let attributes = attributes!(input);
     let lock = lock!(store, input)?;
     let key = customer_key!(input)?;
@@ -148,17 +156,13 @@ pub(super) async fn create(
         return Err(s3_error!(InvalidRequest, "{text}"));
     }
     check_kind(algorithm.as_deref(), input.checksum_type.as_ref())?;
-    let (secret, customer) = customer_keys::new_secret(key.as_ref(), &store.node_env.random)?;
-    let secret = secret
-        .map(|secret| store.files.encrypt_secret(&secret))
-        .transpose();
+    let (_, customer) = customer_keys::new_secret(key.as_ref(), &store.node_env.random)?;
     let upload = Upload {
         attributes,
         algorithm,
         is_whole,
         lock,
         customer,
-        secret: secret.map_err(RequestError::from)?,
     };
     let (checksum_type, shown) = (
         upload.kind(),
@@ -210,7 +214,10 @@ async fn add(
         size,
         md5,
         sum,
+        default_sum,
     } = written;
+    // The object's checksum is computed from these, so all parts need the same algorithm.
+    let sum = default_sum.or(sum);
     let (name, etag) = (file.draft.name.clone(), hex::encode(md5));
     let added = store.commit(Some(file), move |store, tx, changes| {
         let resource = upload.lock(tx)?.resource();
@@ -273,6 +280,7 @@ pub(super) async fn put_part(
     let found = upload_of(store, &upload, input.part_number).await?;
     let secret = customer_keys::secret_of_part(found.customer.as_ref(), key.as_ref())?;
     check_algorithm(&found, &declared)?;
+    declared.needs_default = found.algorithm.is_none();
     declared.algorithm = declared.algorithm.take().or(found.algorithm);
     let is_requested = declared.requested_algorithm().is_some();
     let reservation = store.reserve(&upload.bucket).await?;
@@ -437,19 +445,19 @@ pub(super) fn parts(
     Ok(tx.query(sql, params![upload, after, limit])?)
 }
 
-/// Removes an upload if it exists, and frees its files. Returns its parts. It needs the key's lock.
+/// Removes an upload if it exists, and frees its files. It needs the key's lock.
 pub(super) fn remove_upload(
     tx: &Transaction<'_>,
     changes: &mut FileChanges,
     bucket: &BucketState,
     key: &str,
     id: &str,
-) -> Result<Vec<StoredPart>, RequestError> {
+) -> Result<(), RequestError> {
     let sql =
         "DELETE FROM s3_uploads WHERE bucket = $1 AND key = $2 AND id = $3 RETURNING attributes";
     let mut deleted = tx.modify::<(String,)>(sql, params![bucket.name, key.as_bytes(), id])?;
     let Some((attributes,)) = deleted.pop() else {
-        return Ok(Vec::new());
+        return Ok(());
     };
     let found = parts(tx, id, 0, PART_NUMBER_MAX)?;
     tx.execute("DELETE FROM s3_parts WHERE upload = $1", params![id])?;
@@ -459,7 +467,7 @@ pub(super) fn remove_upload(
         changes.removed.push(file);
     }
     tx.count(&bucket.resource(), 0, -bytes);
-    Ok(found)
+    Ok(())
 }
 
 pub(super) async fn abort(

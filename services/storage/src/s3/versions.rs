@@ -15,10 +15,9 @@ use super::buckets::{self, BucketState};
 use super::customer_keys::CustomerEncryption;
 use super::error::{self, RequestError};
 use super::files::ChecksumValue;
-use super::garbage::FileRef;
 use super::locks::{self, Lock};
-use super::objects;
 use super::store::{BucketStore, FileChanges, ROW_BYTES, counted, lock_keys};
+use super::{objects, parts};
 use crate::space::BLOCK_BYTES;
 use crate::store::{FromRow, StoreError, Transaction, Value, params};
 
@@ -97,6 +96,9 @@ pub(super) struct ObjectEntry {
     pub(super) size: u64,
     pub(super) etag: String,
     pub(super) sum: Option<ChecksumValue>,
+    /// Whether the content is in the files of its parts.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_parts: bool,
     /// The time until which the content of an archived object can be read, in seconds since 1970.
     pub(super) restored_until: Option<i64>,
     pub(super) attributes: Attributes,
@@ -117,7 +119,7 @@ pub(super) struct Version {
     pub(super) version: String,
     /// The time of the last modification, in milliseconds since 1970.
     pub(super) modified: i64,
-    /// The file of the content. A delete marker has none.
+    /// The first file of the content. A delete marker has none.
     pub(super) file: Option<String>,
     pub(super) entry: ObjectEntry,
     /// The bytes that the stored row and its file count.
@@ -151,11 +153,6 @@ impl FromRow for Version {
 }
 
 impl Version {
-    pub(super) fn file_ref(&self) -> Option<FileRef> {
-        let size = self.entry.size;
-        self.file.clone().map(|name| FileRef { name, size })
-    }
-
     /// Stores a changed entry. The transaction must have read the version with the key's lock.
     pub(super) fn update(
         &self,
@@ -503,7 +500,9 @@ impl KeyState {
         changes: &mut FileChanges,
         version: &Version,
     ) -> Result<(), StoreError> {
-        changes.removed.extend(version.file_ref());
+        changes
+            .removed
+            .extend(parts::files(tx, &self.bucket.name, version)?);
         tx.count(&self.bucket.resource(), -1, -version.bytes);
         let sql = "DELETE FROM s3_versions WHERE bucket = $1 AND key = $2 AND ordinal = $3";
         tx.execute(
