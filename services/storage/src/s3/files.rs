@@ -18,6 +18,7 @@ use s3s::dto::{Checksum, ChecksumType, StreamingBlob};
 use s3s::stream::ByteStream as _;
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::contents::{Contents, Draft, OpenFile};
 use super::encryption::{self, FileDecryptor, FileEncryptor, FileSecret};
@@ -180,7 +181,12 @@ impl FileReader {
         let (size, reader) = (self.contents.piece_bytes(), Arc::new(self));
         let Range { start, end } = range;
         let pieces = stream::iter(start / size..end.div_ceil(size)).map(move |piece| {
-            Arc::clone(&reader).read(start.max(piece * size), end.min((piece + 1) * size))
+            let read =
+                Arc::clone(&reader).read(start.max(piece * size), end.min((piece + 1) * size));
+            // This stream is not polled while a client is slow. Without a task of its own, a read
+            // would then hold its turn of the database, or run into the timeout of an S3 server.
+            let task = AbortOnDropHandle::new(tokio::spawn(read));
+            async move { task.await? }
         });
         pieces.buffered(PIECES_AHEAD).boxed()
     }

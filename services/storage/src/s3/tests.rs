@@ -555,6 +555,7 @@ async fn two_servers_share(database: &TestDatabase, place: Place) {
     Box::pin(a_download_survives_an_overwrite(one, other)).await;
     Box::pin(a_collected_draft_is_not_committed(one, other)).await;
     Box::pin(parts_become_an_object_and_are_backed_up(one, other)).await;
+    Box::pin(stalled_downloads_block_no_other_request(one)).await;
     Box::pin(a_lost_file_gives_an_error_before_the_body(one)).await;
 }
 
@@ -658,6 +659,23 @@ async fn parts_become_an_object_and_are_backed_up(
     }
     delete(one, "k", None).await;
     assert_eq!(chunks_after(one, 1).await, 0);
+}
+
+async fn stalled_downloads_block_no_other_request(store: &Arc<BucketStore>) {
+    put(store, "k", &pattern(3 * MIB)).await.unwrap();
+    // More than the store has turns.
+    let downloads = (0..40).map(|_| async {
+        let mut body = reading::get(store, get_input("k"))
+            .await
+            .unwrap()
+            .output
+            .body
+            .unwrap();
+        body.next().await.unwrap().unwrap();
+        body
+    });
+    let _stalled = futures::future::join_all(downloads).await;
+    assert_eq!(read(store, "k").await.len(), 3 * MIB);
 }
 
 async fn a_lost_file_gives_an_error_before_the_body(store: &Arc<BucketStore>) {
