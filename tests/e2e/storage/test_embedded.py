@@ -146,6 +146,22 @@ def test_the_checksums_of_an_upload_in_parts_are_verified(s3, name, kind):
     assert code(s3.create_multipart_upload, Bucket=name, Key="a\x01") == ("InvalidArgument", 400)
 
 
+def test_an_index_key_that_is_too_large_is_rejected(cluster, name):
+    db = cluster.client(service="dynamodb")
+    keys = [{"AttributeName": "id", "KeyType": "HASH"}, {"AttributeName": "sort", "KeyType": "RANGE"}]
+    db.create_table(
+        TableName=name,
+        BillingMode="PAY_PER_REQUEST",
+        KeySchema=keys[:1],
+        AttributeDefinitions=[{"AttributeName": one, "AttributeType": "S"} for one in ("id", "sort")],
+        GlobalSecondaryIndexes=[{"IndexName": "sorted", "KeySchema": keys, "Projection": {"ProjectionType": "ALL"}}],
+    )
+    put = lambda length: db.put_item(TableName=name, Item={"id": {"S": "a"}, "sort": {"S": "x" * length}})
+    put(1024)
+    assert code(put, length=1025) == ("ValidationException", 400)
+    assert [len(item["sort"]["S"]) for item in db.scan(TableName=name, IndexName="sorted")["Items"]] == [1024]
+
+
 def test_a_bucket_may_be_part_of_the_host(cluster, s3, monkeypatch):
     make(s3, "by-host")
     # Not every resolver knows the names below localhost.

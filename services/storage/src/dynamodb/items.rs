@@ -10,11 +10,11 @@ use serde::de::{Deserializer as _, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::catalog::{Table, lock_name};
+use super::catalog::{IndexKind, Table, lock_name};
 use super::conditions::{Statement, attribute_value};
 use super::evaluator::Evaluator;
 use super::idempotency::Token;
-use super::keys::{Key, KeySchema};
+use super::keys::{Key, KeyAttribute, KeySchema};
 use super::rows::{self, StoredItem, Writer};
 use super::streams::Origin;
 use super::{Request, Result, copies, invalid, parse};
@@ -341,6 +341,27 @@ fn check_rejected(request: &Request, unknown: Vec<usize>, response: &str) -> Res
     ))
 }
 
+/// Rejects a write that sets an index key which is too large. The evaluator checks only a table's
+/// keys. An item that is older than the index may keep such a key.
+fn check_index_keys(table: &Table, old: Option<&StoredItem>, new: &StoredItem) -> Result<()> {
+    let indexes = table.indexes.iter().map(|index| &index.definition);
+    for index in indexes.filter(|index| index.kind != IndexKind::Expiry) {
+        let is_kept = |key: &KeyAttribute| {
+            old.is_some_and(|old| old.attributes.get(&key.name) == new.attributes.get(&key.name))
+        };
+        if let Some((key, limit)) = index.keys.oversized_key(&new.attributes)
+            && !index.keys.attributes().all(is_kept)
+        {
+            return Err(invalid(format!(
+                "One or more parameter values were invalid: Size limit exceeded for Index Key {key} \
+                 Max Size: {limit} bytes IndexName: {}",
+                index.name
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Stores the evaluator's changes of a table. Returns the capacity units for reading its items.
 fn store_changes(
     request: &Request,
@@ -356,6 +377,9 @@ fn store_changes(
         adds_data |= new.is_some() && new != *old;
         let parse = |json: Option<String>| json.map(StoredItem::parse).transpose();
         let (old, new) = (parse(old.clone())?, parse(new)?);
+        if let Some(new) = &new {
+            check_index_keys(table, old.as_ref(), new)?;
+        }
         let sizes = old
             .iter()
             .chain(&new)

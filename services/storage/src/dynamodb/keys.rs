@@ -159,6 +159,19 @@ impl KeySchema {
         self.key(|name| item.get(name))
     }
 
+    /// Returns the name of a key whose values exceed AWS's limit in an item, and that limit in bytes.
+    pub(super) fn oversized_key(&self, item: &Item) -> Option<(&str, usize)> {
+        let keys = [(&self.partition, 2_048), (&self.sort, 1_024)];
+        keys.into_iter().find_map(|(attributes, limit)| {
+            let values = attributes.iter().filter_map(|one| item.get(&one.name));
+            let bytes: usize = values.map(AttributeValue::size).sum();
+            Some((
+                attributes.first().filter(|_| bytes > limit)?.name.as_str(),
+                limit,
+            ))
+        })
+    }
+
     /// Returns the position of an item in an index with these keys.
     pub(super) fn index_position(&self, item: &Item, in_table: &[u8]) -> Option<Vec<u8>> {
         let mut position = self.key_of(item)?.position;
