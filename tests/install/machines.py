@@ -60,6 +60,9 @@ class Disk:
     def unmount(self):
         if self.path.is_mount():
             run("umount", "--lazy", self.path)
+            # This also unmounts the copies in the mount namespaces that other programs have created since.
+            self.path.rmdir()
+            self.path.mkdir()
 
 
 class Machine:

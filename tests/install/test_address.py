@@ -2,20 +2,26 @@
 
 The tests of this file run in order, and continue with one cluster."""
 
+import os
 import re
+import runpy
 import socket
 import ssl
 import subprocess
 import sys
 import time
+import types
 import urllib.request
 
 import pytest
+from playwright.sync_api import expect
 
 from machines import site
+from support import album
+from support.browser import chromium
 from support.harness import until
 from support.namespaces import inside
-from test_install import Site, join_command, replace_executable
+from test_install import Site, assert_database_is_on, copies, join_command, replace_executable
 
 FLOATING = "10.0.0.100"
 CHECK_GRPC = """
@@ -108,6 +114,73 @@ def test_the_address_survives_a_power_cut(cluster):
     former = assert_moves(cluster, lambda holder: holder.power_off())
     wait_until_healthy(former.power_on())
     assert len(holders(cluster)) == 1 and former not in holders(cluster)
+
+
+def test_the_photo_album_works_in_a_browser_also_after_the_address_has_moved(cluster, tmp_path):
+    env = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), **cluster.secrets}
+    user = types.SimpleNamespace(client=lambda service: cluster.client(100, service), env=lambda: env)
+    picture = runpy.run_path(str(album.FOLDER / "use.py"))["PICTURE"]
+
+    def upload(page, count):
+        file = {"name": f"photo {count}.png", "mimeType": "image/png", "buffer": picture}
+        page.get_by_label("Add photos").set_input_files(file)
+        expect(page.locator("figure")).to_have_count(count, timeout=90_000)
+        page.wait_for_function("[...document.images].every(image => image.naturalWidth > 0)")
+        expect(page.locator("#status")).to_have_text("Uploaded.")
+
+    with inside(cluster.office), chromium(FLOATING) as browser:
+        album.deploy(user, "album", tmp_path)
+        [stack] = user.client("cloudformation").describe_stacks(StackName="album")["Stacks"]
+        page = browser.new_page()
+        page.goto(next(one["OutputValue"] for one in stack["Outputs"] if one["OutputKey"] == "Url"))
+        upload(page, 1)
+        former = assert_moves(cluster, lambda holder: holder.run("systemctl stop --no-block hearth@gateway"))
+        page.reload()
+        upload(page, 2)
+        page.screenshot(path=tmp_path / "album.png")
+    former.run("systemctl restart hearth@gateway")
+    wait_until_healthy(former)
+
+
+def test_a_primary_whose_patroni_hangs_is_stopped_before_another_takes_over(cluster):
+    machines = [cluster[number] for number in (1, 2, 3)]
+    assert_database_is_on(*machines)
+    [primary] = [one for one in machines if copies(one)[one.address] == "Leader"]
+    other = next(one for one in machines if one is not primary)
+    primary.run("systemctl kill --kill-whom=main --signal=STOP hearth-patroni")
+    until(lambda: "Leader" != copies(other).get(primary.address), "its lease has ended", every=0.2)
+    with inside(cluster.office), pytest.raises(ConnectionRefusedError):
+        socket.create_connection((primary.address, 7700), 5).close()
+    primary.run("systemctl kill --kill-whom=main --signal=CONT hearth-patroni")
+    assert_database_is_on(*machines)
+
+
+def test_the_database_follows_a_replacement_of_the_ca(cluster):
+    first, *others = machines = [cluster[number] for number in (1, 2, 3)]
+    name = re.search(r'^cluster_id = "(.*)"', first.file("/etc/hearth/controller.toml").read_text(), re.M)[1]
+    opener, s3 = urllib.request.build_opener(urllib.request.ProxyHandler({})), cluster.client(100, "s3")
+
+    def states():
+        """Returns the different pairs of an issuer and trusted CAs that the nodes show."""
+        urls = [f"http://{one.address}:{port}/metrics" for one in machines for port in (7480, 7580, 7680, 9180)]
+        texts = [opener.open(url, timeout=10).read().decode() for url in urls]
+        return {re.search(r'hearth_tls_ca_info{issuer="(\w*)",trusted="([\w,]*)"', text).groups() for text in texts}
+
+    with inside(cluster.office):
+        s3.create_bucket(Bucket="rotation")
+        for step, file in [("begin", "ca.pem"), ("switch", "ca.key"), ("finish", "ca.pem")]:
+            before = states()
+            first.run(f"hearth ca rotate --dir /etc/hearth/ca --cluster-id {name} {step}")
+            for machine in others:
+                machine.file(f"/etc/hearth/ca/{file}").write_bytes(first.file(f"/etc/hearth/ca/{file}").read_bytes())
+            until(lambda: len(now := states()) == 1 and now != before, f"all nodes follow `{step}`", 120, every=1)
+            s3.put_object(Bucket="rotation", Key=step, Body=b"")
+        # New connections need the new certificates.
+        for machine in machines:
+            machine.run("systemctl restart hearth@storage hearth-patroni")
+            assert_database_is_on(*machines)
+        wait_until_healthy(first)
+        assert until(lambda: s3.list_objects_v2(Bucket="rotation"), "the objects")["KeyCount"] == 3
 
 
 def test_a_machine_that_was_down_learns_of_a_replacement(cluster):

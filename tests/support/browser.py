@@ -13,11 +13,11 @@ expect.set_options(timeout=TIMEOUT_MS)
 
 
 @contextlib.contextmanager
-def chromium():
+def chromium(address="127.0.0.1"):
     executable = shutil.which("chromium") or shutil.which("chromium-browser")
     assert executable, "Chromium is not on PATH: run `scripts/setup chromium`"
     # No other name resolves, so the console has to work without the internet.
-    resolver = f"--host-resolver-rules=MAP {HOST} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
+    resolver = f"--host-resolver-rules=MAP {HOST} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE {address}"
     flags = [resolver, "--no-proxy-server", "--disable-gpu", "--disable-lcd-text", "--font-render-hinting=none"]
     with sync_playwright() as playwright, playwright.chromium.launch(executable_path=executable, args=flags) as browser:
         yield browser
