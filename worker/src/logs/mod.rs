@@ -367,7 +367,13 @@ impl SandboxLog {
         let mut draining: Option<(DrainRequest, usize)> = None;
         // Whether some function output or platform lines have not been sent to the log store yet.
         let mut is_behind = true;
+        let mut bytes_since_yield = 0;
         loop {
+            // Tokio would interrupt a flood only after 128 reads, and other tasks would wait.
+            if bytes_since_yield >= READ_BYTES {
+                bytes_since_yield = 0;
+                tokio::task::yield_now().await;
+            }
             let mut read = ReadBuf::new(&mut buffer);
             let event = std::future::poll_fn(|cx| {
                 if draining.is_none()
@@ -386,6 +392,7 @@ impl SandboxLog {
                 }
             })
             .await;
+            bytes_since_yield += read.filled().len();
             let push = &mut |found: OutputChunk<'_>| self.push_chunk(found);
             match event {
                 ReaderEvent::Output => frames.push(read.filled(), push),
