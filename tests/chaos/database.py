@@ -57,7 +57,8 @@ class Host(Node):
             f"etcd --name {self.name} --data-dir etcd --initial-cluster {self.peers} --log-level error"
             f" --listen-peer-urls {url}:2380 --initial-advertise-peer-urls {url}:2380"
             f" --listen-client-urls {url}:2379 --advertise-client-urls {url}:2379 &"
-            f" with-watchdog {self.data} patroni $CONFIG & wait"
+            # Patroni exits if its etcd has not started yet. On a machine, systemd starts it again.
+            f" until with-watchdog {self.data} patroni $CONFIG; do sleep 1; done & wait"
         )
         # A change of the user clears the signal that --kill-child has set.
         as_user = ["setpriv", "--reuid", USER, "--regid", "nogroup", "--clear-groups", "--pdeathsig", "KILL"]
