@@ -7,7 +7,6 @@ use std::sync::Arc;
 use hearth_core::ids::{AccountId, Incarnation, NodeId, VersionKey};
 use hearth_core::isolation::may_store_records;
 use hearth_core::provider::Labels;
-use hearth_core::worker_health::WorkerHealth;
 
 use super::queue::VersionQueue;
 use super::worker::Worker;
@@ -84,15 +83,14 @@ impl Invoker {
     }
 
     /// Marks a worker that the catalog no longer lists: it was removed, or the leader does not hear
-    /// from it. If this gateway still hears from the worker, its running invocations may finish.
-    /// The worker gets no new ones, and is dropped when its stream ends.
+    /// from it. While the stream is open, running invocations may finish, however slow the worker
+    /// is: the stream of a dead worker ends after [`hearth_link::SILENCE_MAX`]. The worker gets no
+    /// new invocations, and is dropped when its stream ends.
     pub(crate) fn unlist_worker(&self, id: NodeId) {
         let Some(worker) = self.worker(id) else {
             return;
         };
-        let is_heard =
-            worker.tables.is_connected() && worker.tables.health() != WorkerHealth::Ejected;
-        if is_heard && worker.tables.local_in_flight() > 0 {
+        if worker.tables.is_connected() && worker.tables.local_in_flight() > 0 {
             worker.tables.set_draining(true);
             worker.tables.set_listed(false);
         } else {
@@ -193,6 +191,7 @@ mod tests {
 
     use futures::FutureExt as _;
     use hearth_core::ids::Version;
+    use hearth_core::worker_health::WorkerHealth;
     use hearth_node::NodeEnv;
     use hearth_node::clock::ManualClock;
     use hearth_node::grpc::ClusterIdentity;
@@ -287,6 +286,27 @@ mod tests {
             assert_eq!(Arc::ptr_eq(&workers[0], &worker), is_same, "{reported}");
         }
         invoker.parts.shutdown.start();
+    }
+
+    #[tokio::test]
+    async fn an_unlisted_worker_finishes_its_invocations_however_slow_it_is() {
+        use WorkerHealth::{Ejected, Healthy, Probing};
+        for health in [Healthy, Probing, Ejected] {
+            let invoker = invoker();
+            invoker.set_worker(address(1));
+            let worker = invoker.worker(NodeId(1)).unwrap();
+            worker.tables.set_connected(true, invoker.now());
+            worker.tables.set_health(health);
+            worker.tables.on_sent();
+            invoker.unlist_worker(worker.id);
+            invoker.drop_unlisted();
+            assert!(invoker.worker(worker.id).is_some(), "{health:?}");
+            assert!(!worker.tables.accepts_work(), "{health:?}");
+            worker.tables.on_completed();
+            invoker.drop_unlisted();
+            assert!(invoker.worker(worker.id).is_none(), "{health:?}");
+            invoker.parts.shutdown.start();
+        }
     }
 
     #[test]
