@@ -114,12 +114,20 @@ class Store:
     def operations(self):
         """By name, the functions that make a request for a random key. Writes replace, so the sizes stay."""
         some_item = lambda: random.randrange(self.items)
+        some_items = lambda count: random.sample(range(self.items), count)
         some_object = lambda: random.randrange(self.objects)
         table = lambda operation, **input: self.dynamodb(operation, TableName="data", **input)
         partition = lambda n: {"KeyConditionExpression": "p = :p", "ExpressionAttributeValues": {":p": key(n)["p"]}}
         return {
             "GetItem": lambda: table("GetItem", Key=key(some_item()), ConsistentRead=True),
             "PutItem": lambda: table("PutItem", Item=item(some_item())),
+            f"BatchGetItem of {GROUP} items": lambda: self.dynamodb(
+                "BatchGetItem", RequestItems={"data": {"Keys": [key(n) for n in some_items(GROUP)]}}
+            ),
+            "TransactWriteItems of 2 items": lambda: self.dynamodb(
+                "TransactWriteItems",
+                TransactItems=[{"Put": {"TableName": "data", "Item": item(n)}} for n in some_items(2)],
+            ),
             f"Query of {GROUP} items": lambda: table("Query", **partition(some_item())),
             f"Scan of {GROUP} items": lambda: table("Scan", Limit=GROUP, ExclusiveStartKey=key(some_item())),
             "DescribeTable": lambda: table("DescribeTable"),

@@ -12,8 +12,8 @@ use crate::store::{Page, StoreError, ToValue as _, Transaction, params};
 
 /// The bytes that a row takes besides its position and its item.
 const ROW_BYTES: usize = 64;
-/// The numbers of positions for which a statement is prepared.
-const BATCH_SIZES: [usize; 3] = [1, 8, 32];
+/// The most positions in one statement. A connection prepares a statement for each number.
+const BATCH_MAX: usize = 16;
 
 /// An item as it is stored.
 #[derive(Clone, Debug)]
@@ -44,21 +44,14 @@ pub(super) fn get(
     positions: &[&[u8]],
 ) -> Result<BTreeMap<Vec<u8>, String>, StoreError> {
     let mut found = BTreeMap::new();
-    for batch in positions.chunks(BATCH_SIZES[2]) {
-        let size = BATCH_SIZES.into_iter().find(|size| *size >= batch.len());
+    for batch in positions.chunks(BATCH_MAX) {
         let mut values = params![table.id];
-        values.extend(
-            batch
-                .iter()
-                .cycle()
-                .take(size.unwrap_or(0))
-                .map(|one| one.to_value()),
-        );
-        let list: Vec<String> = (2..=values.len()).map(|at| format!("${at}")).collect();
-        let sql = format!(
-            "SELECT position, item FROM dynamodb_items WHERE container = $1 AND position IN ({})",
-            list.join(", ")
-        );
+        values.extend(batch.iter().map(|position| position.to_value()));
+        // For `position IN (...)`, PostgreSQL reads a whole table if it takes most tables for small.
+        let select =
+            "SELECT position, item FROM dynamodb_items WHERE container = $1 AND position =";
+        let selects = (2..=values.len()).map(|at| format!("{select} ${at}"));
+        let sql = selects.collect::<Vec<_>>().join(" UNION ALL ");
         found.extend(tx.query::<(Vec<u8>, String)>(&sql, values)?);
     }
     Ok(found)

@@ -1,5 +1,6 @@
 //! Empty stores for tests. A test of a service runs on both engines with [`on_both_engines`].
 
+use std::fs::File;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -8,6 +9,7 @@ use hearth_node::NodeEnv;
 use hearth_node::config::Secret;
 use tempfile::TempDir;
 
+use super::schema::data_tables;
 use super::{PostgresOptions, Store, StoreIdentity};
 use crate::space::Space;
 
@@ -15,6 +17,8 @@ pub(crate) const REGION: &str = "us-east-1";
 pub(crate) const ACCOUNT: &str = "000000000000";
 /// The user that runs PostgreSQL if the tests run as root, which PostgreSQL rejects.
 const NOBODY: u32 = 65_534;
+/// The server's log, which has the plan of each statement.
+const LOG_FILE: &str = "log";
 
 /// Defines two tests, `NAME::sqlite` and `NAME::postgres`, for each `async fn NAME(&TestDatabase)`.
 macro_rules! on_both_engines {
@@ -29,7 +33,9 @@ macro_rules! on_both_engines {
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn postgres() {
-                super::$name(&TestDatabase::postgres()).await;
+                let database = TestDatabase::postgres();
+                super::$name(&database).await;
+                database.assert_indexes_serve_parameters();
             }
         }
     )*};
@@ -88,14 +94,12 @@ impl TestDatabase {
     /// Starts the PostgreSQL server. It listens only on a socket in the directory.
     pub(crate) fn start(&mut self) {
         let mut postgres = program("postgres");
+        let log = File::create(self.dir().join(LOG_FILE)).unwrap();
+        postgres.args(["-F", "-h", ""]).stderr(log);
         postgres.args([
-            "-F",
-            "-h",
-            "",
-            "-c",
-            "shared_buffers=16MB",
-            "-c",
-            "log_min_messages=panic",
+            "--shared_buffers=16MB",
+            "--session_preload_libraries=auto_explain",
+            "--auto_explain.log_min_duration=0",
         ]);
         postgres
             .arg("-k")
@@ -111,6 +115,24 @@ impl TestDatabase {
             let pid = rustix::process::Pid::from_child(&server);
             rustix::process::kill_process(pid, rustix::process::Signal::QUIT).unwrap();
             server.wait().unwrap();
+        }
+    }
+
+    /// Fails if PostgreSQL has compared the rows of a table that can grow with a parameter, instead
+    /// of searching an index for it. A statement may ask for that with `COLUMN + 0`.
+    pub(crate) fn assert_indexes_serve_parameters(&self) {
+        let log = std::fs::read_to_string(self.dir().join(LOG_FILE)).unwrap();
+        assert!(log.contains("Query Text:"), "no plan is logged");
+        for plan in log.split("Query Text:") {
+            let mut is_large = false;
+            for line in plan.lines().map(str::trim_start) {
+                if line.contains("(cost=") {
+                    is_large =
+                        data_tables().any(|one| line.contains(&format!(" on {} ", one.name)));
+                }
+                let filters = line.starts_with("Filter:") && line.contains('$');
+                assert!(!(is_large && filters) || line.contains(" + 0"), "{plan}");
+            }
         }
     }
 
