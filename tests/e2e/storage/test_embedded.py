@@ -2,10 +2,14 @@
 of them."""
 
 import base64
+import contextlib
 import hashlib
+import http.client
 import json
+import select
 import socket
 import urllib.error
+import urllib.parse
 import urllib.request
 import zlib
 
@@ -98,6 +102,18 @@ def test_objects_are_written_read_listed_and_deleted(s3):
     assert len(deleted["Deleted"]) == 7 and "Errors" not in deleted
     s3.delete_bucket(Bucket="objects")
     assert "objects" not in [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
+
+
+@pytest.mark.parametrize("size", [2, PART])
+def test_a_rejected_upload_is_read_to_its_end_and_keeps_its_connection(s3, size):
+    url = urllib.parse.urlsplit(s3.generate_presigned_url("put_object", {"Bucket": "missing", "Key": "k"}))
+    with contextlib.closing(http.client.HTTPConnection(url.netloc)) as connection:
+        for _ in range(2):
+            connection.request("PUT", f"{url.path}?{url.query}", b"x", {"Content-Length": size})
+            assert not select.select([connection.sock], [], [], 0.2)[0], "the response came before the body's end"
+            connection.send(bytes(size - 1))
+            response = connection.getresponse()
+            assert b"NoSuchBucket" in response.read() and not response.will_close
 
 
 def test_a_large_object_is_sent_in_parts_and_read_by_a_presigned_url(cluster, s3, tmp_path):

@@ -19,6 +19,7 @@ mod cors;
 mod customer_keys;
 mod deletions;
 mod documents;
+mod drain;
 mod encryption;
 mod error;
 mod expiry;
