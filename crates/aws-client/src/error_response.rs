@@ -14,14 +14,28 @@ const RETAINED_MAX_BYTES: usize = 1_024;
 
 /// Parses an error response body.
 pub(crate) fn read(service: Service, status: u16, body: &[u8]) -> ServiceError {
-    let text = String::from_utf8_lossy(body);
-    let (code, message) = of_json(&text).unwrap_or_else(|| parse_xml_error(&text));
+    let (code, message) = parse(body);
     rejected(service, status, &code, &message)
+}
+
+/// Returns the message in the body of an error response, cut to 1,024 bytes. It is empty if the
+/// body has none.
+pub fn error_message(body: &[u8]) -> String {
+    cut(&parse(body).1)
+}
+
+/// Returns the code and the message.
+fn parse(body: &[u8]) -> (String, String) {
+    let text = String::from_utf8_lossy(body);
+    of_json(&text).unwrap_or_else(|| parse_xml_error(&text))
+}
+
+fn cut(text: &str) -> String {
+    text[..text.floor_char_boundary(RETAINED_MAX_BYTES)].to_owned()
 }
 
 /// Builds a rejection, truncating its code and message to the limit.
 pub(crate) fn rejected(service: Service, status: u16, code: &str, message: &str) -> ServiceError {
-    let cut = |text: &str| text[..text.floor_char_boundary(RETAINED_MAX_BYTES)].to_owned();
     ServiceError::Rejected {
         service,
         status,

@@ -43,6 +43,7 @@ mod tests;
 
 pub use client::UnsignedRequest;
 pub use error::ServiceError;
+pub use error_response::error_message;
 pub use forward::has_dot_segment;
 pub use kms::Kms;
 pub use options::{EndpointOptions, ServicesOptions, ServicesOptionsError};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hearth_aws_client::{Body, Service};
+use hearth_aws_client::{Body, Service, error_message};
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
 use hearth_core::account::storage_owner;
@@ -159,13 +159,14 @@ pub(crate) async fn fetch(
 ) -> Result<(StatusCode, Bytes), ApiError> {
     let (head, body) = super::forward(app, service, request).await?.into_parts();
     let is_failure = head.status.is_server_error() && head.status != StatusCode::NOT_IMPLEMENTED;
-    match Limited::new(body, RESPONSE_MAX_BYTES).collect().await {
-        Ok(body) if !is_failure => Ok((head.status, body.to_bytes())),
-        _ => {
-            let text = format!("The settings of the resource cannot be read from {service}.");
-            Err(ApiError::service_unavailable(text))
-        }
-    }
+    let cause = match Limited::new(body, RESPONSE_MAX_BYTES).collect().await {
+        Ok(body) if !is_failure => return Ok((head.status, body.to_bytes())),
+        Ok(body) => error_message(&body.to_bytes()),
+        Err(error) => error.to_string(),
+    };
+    Err(ApiError::service_unavailable(format!(
+        "The settings of the resource cannot be read from {service}: {cause}"
+    )))
 }
 
 pub fn s3_request(method: Method, path: &str) -> Result<Request<Body>, ApiError> {
