@@ -20,7 +20,14 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The most gateways whose storage nodes are tried if the usual one fails.
 const ALTERNATIVES_MAX: usize = 3;
 
-/// A storage node's report about its database.
+/// A storage node's report about the places of its data.
+#[derive(Debug, Deserialize)]
+struct StorageStatus {
+    database: StoreCopies,
+    /// The reason why the S3 server with the contents of objects cannot be used.
+    object_server_problem: Option<String>,
+}
+
 #[derive(Debug, Deserialize)]
 struct StoreCopies {
     engine: String,
@@ -48,22 +55,30 @@ pub(super) async fn check(
         report.ok("storage", text);
         return Ok(());
     };
-    if let Some(copies) = find_copies(report, context, &address, nodes).await {
+    if let Some(status) = find_status(report, context, &address, nodes).await {
         let machines: BTreeSet<_> = nodes.iter().map(|node| machine_number(node.id)).collect();
-        check_copies(report, &copies, machines.len().max(controllers.len()));
+        let machines = machines.len().max(controllers.len());
+        check_copies(report, &status.database, machines);
+        if let Some(problem) = status.object_server_problem {
+            report.fail(
+                "objects",
+                format!("the S3 server with the contents of objects fails: {problem}"),
+                "start that server, or correct `[objects]` in /etc/hearth/storage.toml",
+            );
+        }
     }
     Ok(())
 }
 
 /// Asks the storage node at `address`, or else one on another gateway's machine. Reports failures.
-async fn find_copies(
+async fn find_status(
     report: &mut Report,
     context: &ClusterContext,
     address: &str,
     nodes: &[NodeSummary],
-) -> Option<StoreCopies> {
+) -> Option<StorageStatus> {
     let error = match Box::pin(query(context, address)).await {
-        Ok(copies) => return Some(copies),
+        Ok(status) => return Some(status),
         Err(error) => error,
     };
     let fix =
@@ -78,10 +93,10 @@ async fn find_copies(
     others.truncate(ALTERNATIVES_MAX);
     for other in others {
         // Harmless: without PostgreSQL, the other machines have no storage node.
-        if let Ok(copies) = Box::pin(query(context, &other)).await {
+        if let Ok(status) = Box::pin(query(context, &other)).await {
             let text = format!("{other} serves, but {address} does not: {error:#}");
             report.warn("storage", text, fix);
-            return Some(copies);
+            return Some(status);
         }
     }
     let text = format!("{address} does not serve, so S3, DynamoDB and Kinesis fail: {error:#}");
@@ -89,7 +104,7 @@ async fn find_copies(
     None
 }
 
-async fn query(context: &ClusterContext, address: &str) -> anyhow::Result<StoreCopies> {
+async fn query(context: &ClusterContext, address: &str) -> anyhow::Result<StorageStatus> {
     // A machine without a controller has no operator's certificate, but its nodes have theirs.
     let tls_dir = match context {
         ClusterContext::Local(machine, _) => {

@@ -16,6 +16,7 @@ use hyper::body::{Body, Incoming};
 use hyper::service::Service;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use serde_json::json;
 
 use crate::backup::BackupSender;
 use crate::dynamodb::Tables;
@@ -192,7 +193,9 @@ impl Router {
             Api::Backup => self.backups.respond().await,
             Api::Copies => {
                 let copies = self.store.copies().await.map_err(internal)?;
-                let json = serde_json::to_vec(&copies).map_err(internal)?;
+                let problem = self.s3.contents().server_problem().await;
+                let status = json!({"database": copies, "object_server_problem": problem});
+                let json = serde_json::to_vec(&status).map_err(internal)?;
                 Ok(boxed(Response::new(Full::new(Bytes::from(json)))))
             }
         }

@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -40,6 +41,8 @@ const SERVER_WRITES: usize = 32;
 const SMALL_BYTES: usize = 128 << 10;
 /// The chunks that one transaction deletes.
 const DELETED_CHUNKS: u64 = 32;
+/// The time in which an S3 server must pass a check. `hearth doctor` waits twice as long.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The place of the contents of objects. It cannot be changed later, except by a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -206,6 +209,19 @@ impl Contents {
     async fn object_path(&self, name: &str) -> Result<ObjectPath, StoreError> {
         let prefix = self.check_place().await?;
         Ok(ObjectPath::from(format!("{prefix}/{name}")))
+    }
+
+    /// Returns the reason why the S3 server cannot be used, if the files are on one.
+    pub(crate) async fn server_problem(&self) -> Option<String> {
+        let Place::Server(server) = &self.place else {
+            return None;
+        };
+        // Unlike a missing object, an empty list differs from a missing bucket.
+        let unused = ObjectPath::from("check");
+        match tokio::time::timeout(CHECK_TIMEOUT, server.list_with_delimiter(Some(&unused))).await {
+            Ok(listed) => listed.err().map(|error| error.to_string()),
+            Err(_) => Some("it does not respond".to_owned()),
+        }
     }
 
     /// Returns the plaintext size of one read or write.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use hearth_aws_protocol::sigv4::{self, SecretKey, Signer};
+use hearth_node::config::Secret;
 use hearth_node::credentials::Vault;
 use hearth_node::{NodeEnv, blocking};
 use http::{Extensions, HeaderMap, Method, Uri};
@@ -16,6 +17,7 @@ use s3s::{Body, S3Request};
 use super::contents::{ContentOptions, Contents, Place};
 use super::error::RequestError;
 use super::files::DeclaredDigests;
+use super::object_server::ObjectServerOptions;
 use super::settings::{self, SettingsRoute};
 use super::store::{BucketStore, REQUEST_OWNER, counted};
 use super::versions::ObjectEntry;
@@ -37,6 +39,7 @@ on_both_engines!(
     usage_equals_a_recount,
     two_servers_share_the_database,
     two_servers_share_an_object_server,
+    an_object_server_that_is_down_is_a_problem,
 );
 
 fn contents(options: ContentOptions, store: Store) -> Contents {
@@ -520,6 +523,21 @@ async fn two_servers_share_the_database(database: &TestDatabase) {
 async fn two_servers_share_an_object_server(database: &TestDatabase) {
     let place = Place::Server(Arc::new(InMemory::new()));
     Box::pin(two_servers_share(database, place)).await;
+}
+
+async fn an_object_server_that_is_down_is_a_problem(database: &TestDatabase) {
+    let options = ObjectServerOptions {
+        url: "http://127.0.0.1:1".to_owned(),
+        bucket: BUCKET.to_owned(),
+        access_key_id: "key".to_owned(),
+        secret_access_key: Secret("secret".to_owned()),
+        ..ObjectServerOptions::default()
+    };
+    let store = database.open(&NodeEnv::system()).await;
+    let mut contents = contents(ContentOptions::Server(options), store);
+    assert!(contents.server_problem().await.is_some());
+    contents.place = Place::Server(Arc::new(InMemory::new()));
+    assert_eq!(contents.server_problem().await, None);
 }
 
 async fn start_shared(store: Store, place: Place) -> Arc<BucketStore> {
