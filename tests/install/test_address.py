@@ -155,6 +155,19 @@ def test_a_primary_whose_patroni_hangs_is_stopped_before_another_takes_over(clus
     assert_database_is_on(*machines)
 
 
+def test_patroni_does_not_run_without_its_watchdog(cluster):
+    machines = [cluster[number] for number in (1, 2, 3)]
+    [primary] = [one for one in machines if copies(one)[one.address] == "Leader"]
+    patroni = lambda: int(primary.run("systemctl show --value -p MainPID hearth-patroni").stdout)
+    former = patroni()
+    [watchdog] = re.findall(
+        r"[-─] *(\d+) .*watchdog\.py", primary.run("systemctl status --full --lines=0 hearth-patroni").stdout
+    )
+    primary.run(f"kill -KILL {watchdog}")
+    until(lambda: patroni() not in (0, former), "Patroni has restarted")
+    assert_database_is_on(*machines)
+
+
 def test_the_database_follows_a_replacement_of_the_ca(cluster):
     first, *others = machines = [cluster[number] for number in (1, 2, 3)]
     name = re.search(r'^cluster_id = "(.*)"', first.file("/etc/hearth/controller.toml").read_text(), re.M)[1]
