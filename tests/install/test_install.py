@@ -113,14 +113,17 @@ def move_primary_to(machine):
 def assert_database_is_on(*machines):
     """Each machine has a copy and a vote, no other machine has, and all storage nodes know them."""
     first, addresses = machines[0], sorted(machine.address for machine in machines)
-    etcd = lambda: (
-        first.run(f"cd /var/lib/hearth/database; {PACK}/etcdctl --endpoints unix://etcd:0 member list").stdout
+    etcd = lambda at, words: at.run(f"cd /var/lib/hearth/database; {PACK}/etcdctl --endpoints unix://etcd:0 {words}")
+    members = lambda: sorted(
+        re.findall(r"https://([\d.]+):7703.*, (true|false)$", etcd(first, "member list").stdout, re.M)
     )
-    members = lambda: sorted(re.findall(r"https://([\d.]+):7703.*, (true|false)$", etcd(), re.M))
     until(lambda: members() == [(address, "false") for address in addresses], "etcd has these voters", every=1)
     roles = ["Leader"] + ["Quorum Standby"] * (len(machines) - 1)
     until(lambda: sorted(copies(first).values()) == roles, "all standbys are synchronous", every=1)
     until(lambda: "synchronous_mode_strict: true" in first.run(f"{PATRONICTL} show-config").stdout, "strict mode")
+    [primary] = [machine for machine in machines if copies(first)[machine.address] == "Leader"]
+    status = lambda: json.loads(etcd(primary, "endpoint status -w json").stdout)[0]["Status"]
+    until(lambda: (own := status())["leader"] != own["header"]["member_id"], "another machine leads etcd", every=1)
     for machine in machines:
         url = machine.file("/var/lib/hearth/storage/tls/postgres.url")
         until(lambda: re.findall(r"([\d.]+):7700", url.read_text()) == addresses, "the URL has these machines")

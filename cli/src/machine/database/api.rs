@@ -96,6 +96,25 @@ impl Api {
         changed.await.map(drop)
     }
 
+    /// Returns the id of etcd's leader. It is empty during an election.
+    pub(super) async fn etcd_leader(&self) -> anyhow::Result<String> {
+        let (path, body) = ("/v3/maintenance/status", json!({}));
+        let status = self.call::<EtcdStatus>(ETCD_PORT, Method::POST, path, Some(&body));
+        Ok(status.await?.leader)
+    }
+
+    /// Asks etcd's leader, which has this address, to let the member with the id `to` take over.
+    pub(super) async fn move_etcd_leader(&self, address: IpAddr, to: &str) -> anyhow::Result<()> {
+        let at = SocketAddr::new(address, ETCD_PORT);
+        let (path, body) = (
+            "/v3/maintenance/transfer-leadership",
+            json!({"targetID": to}),
+        );
+        self.send(at, Method::POST, path, Some(&body))
+            .await
+            .map(drop)
+    }
+
     pub(super) async fn servers(&self) -> anyhow::Result<Vec<Server>> {
         let list = self.call::<MemberList<Server>>(PATRONI_PORT, Method::GET, "/cluster", None);
         Ok(list.await.context("Patroni does not respond")?.members)
@@ -118,6 +137,12 @@ impl Api {
         let switched = self.send(at, Method::POST, "/switchover", Some(&body));
         switched.await.map(drop)
     }
+}
+
+#[derive(Deserialize)]
+struct EtcdStatus {
+    #[serde(default)]
+    leader: String,
 }
 
 #[derive(Deserialize)]

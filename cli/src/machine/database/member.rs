@@ -107,6 +107,11 @@ impl Member {
         if wanted != settings {
             self.api.set_replication(wanted).await?;
         }
+        let (leader, members) = (self.api.etcd_leader().await?, members?);
+        if let Some(successor) = self.host.etcd_successor(&leader, &members, &servers) {
+            let moved = self.api.move_etcd_leader(self.host.address, successor);
+            moved.await.context("the leader of etcd is moving")?;
+        }
         Ok(())
     }
 

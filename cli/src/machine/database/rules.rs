@@ -155,6 +155,26 @@ impl Host {
         }
     }
 
+    /// Returns the member that should lead etcd instead of this machine's, if that is `leader`.
+    ///
+    /// A new leader of etcd restarts all leases. So the loss of a machine with both the leader and
+    /// the primary would take an election longer to notice than that of the primary alone.
+    pub(super) fn etcd_successor<'a>(
+        self,
+        leader: &str,
+        members: &'a [EtcdMember],
+        servers: &[Server],
+    ) -> Option<&'a str> {
+        let server = |member: &EtcdMember| servers.iter().find(|one| one.name == member.name);
+        let own = members.iter().find(|member| member.is_at(self.address))?;
+        if own.id != leader || !server(own)?.is_primary() {
+            return None;
+        }
+        let mut others = members.iter().filter(|m| m.id != own.id && !m.is_learner);
+        let successor = others.find(|member| server(member).is_some_and(Server::is_ready))?;
+        Some(&successor.id)
+    }
+
     /// Returns the next step of a machine that leaves.
     pub(super) fn leaving_step(self, members: &[EtcdMember]) -> EtcdStep {
         let Some(own) = members.iter().find(|member| member.is_at(self.address)) else {
@@ -277,6 +297,30 @@ mod tests {
 
     fn step(own: u8, numbers: &[u8], etcd: &str, has_data: bool) -> EtcdStep {
         host(own).next_step(&machines(numbers), Some(&members(etcd)[..]), has_data)
+    }
+
+    #[test]
+    fn the_primary_gives_the_lead_of_etcd_to_a_voter_with_a_ready_standby() {
+        let server = |number, role: &str, state: &str| Server {
+            name: host(number).name(),
+            role: role.to_owned(),
+            state: state.to_owned(),
+        };
+        let servers = [
+            server(1, "leader", "running"),
+            server(2, "replica", "stopped"),
+            server(3, "quorum_standby", "streaming"),
+        ];
+        for (own, leader, etcd, expected) in [
+            (1, "1", "1 2 3", Some("3")),
+            (1, "1", "1 2 3l", None),
+            (1, "2", "1 2 3", None),
+            (3, "3", "1 2 3", None),
+        ] {
+            let members = members(etcd);
+            let successor = host(own).etcd_successor(leader, &members, &servers);
+            assert_eq!(successor, expected, "{own} {leader} {etcd}");
+        }
     }
 
     #[test]
