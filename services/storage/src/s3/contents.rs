@@ -220,7 +220,7 @@ impl Contents {
         let unused = ObjectPath::from("check");
         match tokio::time::timeout(CHECK_TIMEOUT, server.list_with_delimiter(Some(&unused))).await {
             Ok(listed) => listed.err().map(|error| error.to_string()),
-            Err(_) => Some("it does not respond".to_owned()),
+            Err(elapsed) => Some(format!("it does not respond ({elapsed})")),
         }
     }
 
