@@ -110,6 +110,19 @@ def test_the_address_leaves_a_stopped_gateway_and_does_not_return(cluster):
     assert len(holders(cluster)) == 1 and former not in holders(cluster)
 
 
+def test_a_client_that_was_told_of_another_holder_is_corrected(cluster):
+    """That happens when two machines take the address at once."""
+    other = next(cluster[number] for number in (1, 2, 3) if [cluster[number]] != holders(cluster))
+    wrong = other.file("/sys/class/net/eth0/address").read_text().strip()
+    neighbor = lambda *words: subprocess.check_output(
+        ["ip", "-n", cluster.office, "neigh", *words, "dev", "switch"], text=True
+    )
+    # The later rounds begin just after an announcement.
+    for _ in range(3):
+        neighbor("replace", FLOATING, "lladdr", wrong, "nud", "reachable")
+        until(lambda: wrong not in neighbor("show", FLOATING), "the holder announces the address", 5)
+
+
 def test_the_address_survives_a_power_cut(cluster):
     former = assert_moves(cluster, lambda holder: holder.power_off())
     wait_until_healthy(former.power_on())

@@ -38,10 +38,12 @@ pub(super) fn config(ip: Ipv4Addr, interface: &Interface, controllers: &[String]
     // The last byte differs between the clusters of a usual subnet. The id 0 is invalid.
     let router_id = ip.octets()[3].max(1);
     // With the prefix length 32, the machine's own connections keep their source address.
+    // When the holder is lost, all others take the address at once, and all but one release it. One
+    // of those may have sent the last ARP announcement, so the holder repeats it every second.
     format!(
         "global_defs {{
   vrrp_version 3
-  vrrp_garp_master_refresh 10
+  vrrp_garp_master_refresh 1
 }}
 track_file gateway {{
   file {FAULT_FILE}
