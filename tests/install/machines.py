@@ -6,6 +6,7 @@ import contextlib
 import fcntl
 import os
 import pathlib
+import re
 import shutil
 import signal
 import struct
@@ -156,9 +157,10 @@ class Machine:
         return done
 
     def rejects(self, command, reason):
-        """Runs a command that must fail with one line that has `reason`."""
+        """Runs a command that must fail with one line that has `reason`, besides its progress in a backup."""
         done = self.run(command, check=False)
-        assert done.returncode == 1 and done.stderr.count("\n") == 1 and reason in done.stderr, done
+        errors = re.sub(r"^checked \d+ of \d+ MiB\n", "", done.stderr, flags=re.M)
+        assert done.returncode == 1 and errors.count("\n") == 1 and reason in errors, done
 
 
 @contextlib.contextmanager

@@ -33,6 +33,8 @@ pub(crate) enum Report {
     Restore,
     /// A restore on a machine that has no storage role.
     RestoreWithoutStorage,
+    /// A restore that keeps the data in the old cluster's database.
+    RestoreWithDatabase,
 }
 
 /// Lists the state that a backup has, and the state that it lacks.
@@ -46,11 +48,14 @@ pub(crate) fn contents(manifest: &Manifest, report: Report) -> String {
         ),
     ];
     let mut absent = Vec::new();
-    let storage = "embedded buckets, tables and streams";
+    let storage = "buckets with their objects, tables and streams";
     let inventory = &manifest.inventory;
     present.extend(resources(inventory));
     present.push(messages(&inventory.message_groups));
     match &inventory.storage {
+        _ if report == Report::RestoreWithDatabase => {
+            absent.push(format!("{storage}: your database keeps its newer data"));
+        }
         StorageStatus::Included { .. } if report == Report::RestoreWithoutStorage => {
             absent.push(format!(
                     "{storage}: run `hearth storage restore` with this backup on the machine with the storage role"

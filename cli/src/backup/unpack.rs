@@ -8,7 +8,7 @@ use bytes::{Buf as _, Bytes};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use hearth_controller::backup::{self, BackupSource, Manifest, NewCluster, RestoreSummary};
-use hearth_node::NodeEnv;
+use hearth_node::{NodeEnv, blocking};
 use hearth_storage::backup::{RestoreTarget, Summary};
 use tokio::runtime::Handle;
 
@@ -53,17 +53,30 @@ impl VerifiedBackup {
         &self,
         target: RestoreTarget,
     ) -> anyhow::Result<Option<Summary>> {
-        if self.manifest.storage_scope().is_none() {
+        let Some(input) = self.storage_part().await? else {
             return Ok(None);
-        }
-        let input = BufReader::new(BlockingReader {
-            chunks: backup::storage_part(&self.source).await?,
-            chunk: Bytes::new(),
-            runtime: Handle::current(),
-        });
+        };
         let what = format!("restoring {} into {target}", self.source);
         let restored = hearth_storage::backup::restore(input, target, &NodeEnv::system()).await;
         restored.map(Some).context(what)
+    }
+
+    /// Returns the id of the storage's data. Returns `None` if the backup has no storage.
+    pub(crate) async fn store_id(&self) -> anyhow::Result<Option<String>> {
+        let input = self.storage_part().await?;
+        let id = blocking::run(move || input.map(hearth_storage::backup::store_id).transpose());
+        id.await?.with_context(|| self.source.to_string())
+    }
+
+    async fn storage_part(&self) -> anyhow::Result<Option<BufReader<BlockingReader>>> {
+        if self.manifest.storage_scope().is_none() {
+            return Ok(None);
+        }
+        Ok(Some(BufReader::new(BlockingReader {
+            chunks: backup::storage_part(&self.source).await?,
+            chunk: Bytes::new(),
+            runtime: Handle::current(),
+        })))
     }
 }
 

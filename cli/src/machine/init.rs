@@ -105,14 +105,16 @@ pub(crate) async fn run(mut args: InitArgs) -> anyhow::Result<()> {
         let machine = membership.machine.clone();
         setup::check_machine(&machine.roles)?;
         floating_ip::check_new(&membership.cluster, &machine).await?;
-        args.postgres.check(&membership.cluster).await?;
-        Box::pin(super::restore::save(membership, &backup, &secrets)).await?;
+        let checked = args.postgres.check(&membership.cluster, Some(&backup));
+        let keeps_database = Box::pin(checked).await?;
+        let saved = super::restore::save(membership, &backup, &secrets, keeps_database);
+        Box::pin(saved).await?;
         machine
     } else {
         let membership = args.new_cluster(&NodeEnv::system())?;
         setup::check_machine(&membership.machine.roles)?;
         floating_ip::check_new(&membership.cluster, &membership.machine).await?;
-        args.postgres.check(&membership.cluster).await?;
+        Box::pin(args.postgres.check(&membership.cluster, None)).await?;
         membership.save()?;
         membership.machine
     };

@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use hearth_controller::enrollment::{POSTGRES_FILES, POSTGRES_URL_FILE};
 use hearth_node::NodeEnv;
 use hearth_node::config::Secret;
-use hearth_storage::{PostgresOptions, Store, StoreIdentity};
+use hearth_storage::{PostgresOptions, Store, StoreIdentity, StoreState};
 use percent_encoding::percent_decode_str;
 
 use super::{ClusterSettings, config_path};
+use crate::backup::VerifiedBackup;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct PostgresArgs {
@@ -58,10 +59,18 @@ impl PostgresArgs {
         }
     }
 
-    /// Connects as a storage node does, and creates the tables in an empty database.
-    pub(super) async fn check(&self, cluster: &ClusterSettings) -> anyhow::Result<()> {
+    /// Connects as a storage node does, and creates the tables in an empty database. Returns
+    /// whether the database has outlived the cluster of `backup`, and so has newer data than it.
+    ///
+    /// # Errors
+    /// The database cannot be used, or it belongs to another cluster.
+    pub(super) async fn check(
+        &self,
+        cluster: &ClusterSettings,
+        backup: Option<&VerifiedBackup>,
+    ) -> anyhow::Result<bool> {
         let Some(url) = self.url()? else {
-            return Ok(());
+            return Ok(false);
         };
         println!("Checking the database, for as long as a failover may take");
         let options = PostgresOptions {
@@ -73,8 +82,23 @@ impl PostgresArgs {
             id: None,
         };
         let node_env = NodeEnv::system();
-        Box::pin(Store::open_postgres(&options, identity, &node_env)).await?;
-        Ok(())
+        let store = Box::pin(Store::open_postgres(&options, identity, &node_env)).await?;
+        match (store.state().await?, backup) {
+            (StoreState::Unused, _) => return Ok(false),
+            (StoreState::Active, _) => bail!(
+                "a running cluster uses the database: name another database, or stop that cluster"
+            ),
+            // Without an id in the backup, the storage node compares that of the controllers.
+            (StoreState::Idle, Some(backup)) => {
+                if backup.store_id().await?.is_none_or(|id| id == store.id()) {
+                    return Ok(true);
+                }
+            }
+            (StoreState::Idle, None) => {}
+        }
+        bail!(
+            "the database has the data of another cluster: name an empty database, restore that cluster with --restore, or delete its data with `DROP SCHEMA hearth CASCADE`"
+        )
     }
 }
 

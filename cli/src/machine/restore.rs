@@ -24,11 +24,12 @@ use crate::{master_key, read_optional};
 pub(super) const RESTORE_FILE: &str = "restore";
 
 /// Saves a new membership with the old cluster's secrets and data. Nothing is written unless the
-/// secrets and the options fit the backup.
+/// secrets and the options fit the backup. With `keeps_database`, the storage is not restored.
 pub(super) async fn save(
     mut membership: Membership,
     backup: &VerifiedBackup,
     secrets_file: &Path,
+    keeps_database: bool,
 ) -> anyhow::Result<()> {
     let named = || secrets_file.display().to_string();
     let mut secrets = std::fs::read_to_string(secrets_file).with_context(named)?;
@@ -52,7 +53,9 @@ pub(super) async fn save(
     println!("Restoring {}", backup.source);
     let machine = &membership.machine;
     let mut report = Report::RestoreWithoutStorage;
-    if machine.has(NodeRole::Storage) {
+    if keeps_database {
+        report = Report::RestoreWithDatabase;
+    } else if machine.has(NodeRole::Storage) {
         let location = match &backup.source {
             BackupSource::File(path) => std::path::absolute(path)?.display().to_string(),
             object => object.to_string(),

@@ -273,6 +273,11 @@ pub fn has_header(file: &Path) -> bool {
     read.is_ok() && start == HEADER.as_bytes()
 }
 
+/// Returns the [id](crate::Store::id) of the store that a backup was taken from. This function blocks.
+pub fn store_id(input: impl BufRead) -> io::Result<String> {
+    Ok(BackupReader::open(input)?.1.id)
+}
+
 /// Checks the structure and the checksum of a backup. This function blocks.
 pub fn verify(file: &Path) -> io::Result<Summary> {
     check(BufReader::with_capacity(BUFFER_BYTES, File::open(file)?))

@@ -29,6 +29,7 @@ use hearth_node::listen::ListenError;
 use serde::{Deserialize, Serialize};
 
 pub use self::s3::{ContentOptions, ObjectServerOptions};
+pub use self::store::restore::StoreState;
 pub use self::store::{PostgresOptions, Store, StoreError, StoreIdentity};
 
 /// The directory of the objects' contents, beside a SQLite store.

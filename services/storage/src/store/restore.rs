@@ -1,16 +1,17 @@
 //! The engines' part of backups and restores. Until a restore has finished, its store has
-//! the scope [`SCOPE`], which no server accepts. All functions block.
+//! the scope [`SCOPE`], which no server accepts. All synchronous functions block.
 
 use serde::{Deserialize, Serialize};
 
 use super::schema::{self, Table};
 use super::transaction::Access;
-use super::{Engine, Store, StoreError, StoreIdentity, Transaction, Value, internal, params};
+use super::{BACKGROUND, Engine, Store, StoreError, StoreIdentity, Transaction};
+use super::{Value, internal, params};
 
 /// The scope of a store that is being restored. A real scope has a colon.
 pub(super) const SCOPE: &str = "restoring";
-/// Closes the connections of storage nodes, which check the scope only when they connect.
-const DISCONNECT_NODES: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+/// The end of a query for the connections of storage nodes.
+const OTHER_CONNECTIONS: &str = "FROM pg_stat_activity
     WHERE datname = current_database() AND usename = current_user
         AND application_name = 'hearth' AND pid != pg_backend_pid()";
 
@@ -35,7 +36,36 @@ impl StoreIdentity {
     }
 }
 
+/// The use of a PostgreSQL database by storage nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoreState {
+    /// No node has started with it, and nothing was restored into it.
+    Unused,
+    /// It has the data of a cluster, and none of its nodes is connected.
+    Idle,
+    /// A node is connected.
+    Active,
+}
+
 impl Store {
+    /// Returns the use of a store that was just opened with [`Store::open_postgres`].
+    ///
+    /// # Errors
+    /// The database does not respond, or it is not PostgreSQL.
+    pub async fn state(&self) -> Result<StoreState, StoreError> {
+        let read = |tx: &Transaction<'_>| {
+            let exists = |sql: &str| tx.first::<(i64,)>(sql, params![]).map(|row| row.is_some());
+            Ok(if !exists("SELECT 1 FROM s3_place")? {
+                StoreState::Unused
+            } else if exists(&format!("SELECT 1 {OTHER_CONNECTIONS}"))? {
+                StoreState::Active
+            } else {
+                StoreState::Idle
+            })
+        };
+        self.read(BACKGROUND, read).await
+    }
+
     fn is_postgres(&self) -> bool {
         matches!(self.0.engine, Engine::Postgres(_))
     }
@@ -82,7 +112,9 @@ impl Restore {
                 check_empty(tx, is_data)?;
                 tx.execute(&format!("LOCK TABLE {}", all.join(", ")), params![])?;
                 check_empty(tx, is_data)?;
-                tx.execute(DISCONNECT_NODES, params![])?;
+                // Storage nodes check the scope only when they connect.
+                let disconnect = format!("SELECT pg_terminate_backend(pid) {OTHER_CONNECTIONS}");
+                tx.execute(&disconnect, params![])?;
                 let data: Vec<&str> = schema::data_tables().map(|table| table.name).collect();
                 tx.execute(&format!("TRUNCATE {}", data.join(", ")), params![])?;
             }
