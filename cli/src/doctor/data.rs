@@ -13,6 +13,7 @@ use serde::Deserialize;
 
 use super::Report;
 use crate::context::ClusterContext;
+use crate::machine::DatabaseKind;
 use crate::machine::probe::ControllerState;
 use crate::trust::operator;
 
@@ -31,7 +32,7 @@ struct StorageStatus {
 #[derive(Debug, Deserialize)]
 struct StoreCopies {
     engine: String,
-    standbys: u32,
+    standbys: usize,
     is_synchronous: bool,
 }
 
@@ -58,7 +59,9 @@ pub(super) async fn check(
     if let Some(status) = find_status(report, context, &address, nodes).await {
         let machines: BTreeSet<_> = nodes.iter().map(|node| machine_number(node.id)).collect();
         let machines = machines.len().max(controllers.len());
-        check_copies(report, &status.database, machines);
+        let is_managed = matches!(context, ClusterContext::Local(_, cluster) if cluster.database == Some(DatabaseKind::Managed));
+        let expected = is_managed.then_some(controllers.len());
+        check_copies(report, &status.database, machines, expected);
         if let Some(problem) = status.object_server_problem {
             report.fail(
                 "objects",
@@ -125,9 +128,32 @@ async fn query(context: &ClusterContext, address: &str) -> anyhow::Result<Storag
     Ok(serde_json::from_slice(&body)?)
 }
 
-fn check_copies(report: &mut Report, copies: &StoreCopies, machines: usize) {
+/// `expected` is the number of copies that the cluster runs itself.
+fn check_copies(
+    report: &mut Report,
+    copies: &StoreCopies,
+    machines: usize,
+    expected: Option<usize>,
+) {
     let (engine, count) = (&copies.engine, copies.standbys.saturating_add(1));
+    let wanted = expected.unwrap_or(0);
+    let repair = match expected {
+        Some(_) => {
+            "`patronictl list` names the missing machines (docs/operate/database.md). There, start `hearth-patroni`, and see `journalctl -u hearth-database`"
+        }
+        None => "bring the database's standbys back",
+    };
     match (count, copies.is_synchronous) {
+        (1, true) => report.fail(
+            "storage",
+            format!("{engine} needs a standby and has none, so requests wait and then fail"),
+            repair,
+        ),
+        _ if count < wanted => report.warn(
+            "storage",
+            format!("{engine} has {count} of its {wanted} copies"),
+            repair,
+        ),
         (1, _) if machines <= 1 => report.ok("storage", format!("{engine} has one copy")),
         (1, _) => report.warn(
             "storage",
@@ -180,12 +206,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_copy_is_a_warning_on_several_machines() {
-        for (standbys, is_synchronous, machines, expected) in [
-            (0, false, 1, Severity::Ok),
-            (0, false, 3, Severity::Warning),
-            (2, false, 3, Severity::Warning),
-            (2, true, 3, Severity::Ok),
+    fn missing_copies_are_a_warning_unless_they_stop_writes() {
+        for (standbys, is_synchronous, machines, managed, expected) in [
+            (0, false, 1, Some(1), Severity::Ok),
+            (0, false, 3, None, Severity::Warning),
+            (2, false, 3, None, Severity::Warning),
+            (1, true, 3, None, Severity::Ok),
+            (1, true, 3, Some(3), Severity::Warning),
+            (2, true, 5, Some(3), Severity::Ok),
+            (0, true, 1, None, Severity::Failure),
         ] {
             let copies = StoreCopies {
                 engine: "PostgreSQL".to_owned(),
@@ -193,7 +222,7 @@ mod tests {
                 is_synchronous,
             };
             let mut report = Report::default();
-            check_copies(&mut report, &copies, machines);
+            check_copies(&mut report, &copies, machines, managed);
             assert_eq!(report.0[0].severity, expected, "{copies:?} {machines}");
         }
     }
