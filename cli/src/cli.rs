@@ -59,7 +59,7 @@ pub(crate) enum Command {
     Join(crate::machine::join::JoinArgs),
     /// Remove this machine from its cluster, and delete its nodes' data.
     ///
-    /// Running invocations finish first. The function logs and metrics on its worker are lost.
+    /// Running invocations finish first, and its worker uploads their logs, metrics and usage.
     Leave(crate::machine::leave::LeaveArgs),
     /// Restart this machine's nodes, one by one, with the release of this executable.
     ///

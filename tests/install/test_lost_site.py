@@ -51,7 +51,7 @@ def test_three_new_machines_are_restored_from_a_backup_and_the_secrets(tmp_path)
         )
         first.file("/root/SECRETS").write_text(secrets)
         output = first.run(f"{RESTORE} --address 10.0.0.1").stdout
-        assert "embedded buckets" in output.split("Not restored:")[0]
+        assert "buckets with their objects" in output.split("Not restored:")[0]
         for number, command in zip((2, 3), re.findall(r"hearth join \S+.*", output), strict=True):
             machines[number].run(command)
         assert len(members(first)) >= 9

@@ -8,7 +8,7 @@ use hearth_controller::backup::{Inventory, Manifest, MessageGroupInfo, StorageSt
 const NEVER_INCLUDED: [&str; 6] = [
     "keys: the backup cannot be restored without the master key (HEARTH_MASTER_KEY in /etc/hearth/secrets, \
      or master.key of `hearth up`). Keep it in another place",
-    "external servers: their buckets, tables, streams, queues, topics and container images need backups of their own",
+    "external servers for S3, DynamoDB or other services: their buckets, tables, streams, queues, topics and container images need backups of their own",
     "the CA and the certificates of the nodes, and the options of the roles",
     "runtimes that were installed on one worker, and not with `hearth runtime install --cluster`",
     "running synchronous invocations and WebSocket connections",

@@ -15,7 +15,7 @@ const RESERVATIONS_SHOWN_MAX: usize = 10;
 pub(super) async fn check(report: &mut Report, at: &MembersArgs, nodes: &[NodeSummary]) {
     match Capacity::for_cluster(nodes) {
         Some(capacity) if capacity.saturation_percent() >= SATURATION_WARN_PERCENT => {
-            let fix = "add workers if this lasts; `hearth top` shows the busiest functions";
+            let fix = "CPU or memory is short: add workers if this lasts; `hearth top` shows the busiest functions";
             report.warn("capacity", capacity.to_string(), fix);
         }
         Some(capacity) => report.ok("capacity", capacity.to_string()),

@@ -57,7 +57,7 @@ pub(crate) struct InitArgs {
     #[arg(long)]
     domain: Option<String>,
     /// A free IPv4 address in this machine's subnet, which moves to a machine whose gateway is ready.
-    /// The machines need the package keepalived.
+    /// The machines need the package keepalived. It cannot be added later.
     #[arg(long, value_name = "IP")]
     floating_ip: Option<Ipv4Addr>,
     /// Serve clients only with TLS.

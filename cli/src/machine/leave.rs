@@ -223,5 +223,6 @@ async fn remove_lost(number: u64) -> anyhow::Result<()> {
     }
     revoke_machine(at, number).await?;
     println!("Machine {number} is removed. If it comes back, run `hearth leave --force` on it.");
+    println!("To replace it, run the command that `hearth token create` prints on a new machine.");
     Ok(())
 }

@@ -341,9 +341,9 @@ def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup):
 
     new = cleanup(Cluster(tmp_path / "new"))
     restored, missing = restore(file, new, keys)
-    for text in ("scheduler: ", "durable-execution 1", " in flight", "embedded buckets, tables and streams"):
+    for text in ("scheduler: ", "durable-execution 1", " in flight", "buckets with their objects"):
         assert text in restored and text not in missing
-    assert "keys: " in missing and "external servers: " in missing
+    assert "keys: " in missing and "external servers " in missing
     data, api = new.start().data_dir / "data", Services(new, retries=8)
     # The restored event runs again at once. It would use up its attempts if it had to wait for the other checks.
     api("s3").put_object(Bucket="data", Key="go")

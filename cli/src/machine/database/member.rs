@@ -101,7 +101,11 @@ impl Member {
         let servers = self.api.servers().await?;
         let own = servers.iter().find(|one| one.name == self.host.name());
         let own = own.context("Patroni is starting")?;
-        ensure!(own.is_ready(), "PostgreSQL has the state `{}`", own.state);
+        ensure!(
+            own.is_ready(),
+            "PostgreSQL neither leads nor follows yet (`{}`)",
+            own.state
+        );
         let settings = self.api.replication().await?;
         let wanted = settings.adjusted(self.machines.len(), &servers);
         if wanted != settings {
