@@ -139,7 +139,8 @@ def test_only_gateways_use_the_data_and_only_operators_and_controllers_take_back
             else:
                 assert response.status == 403 and f"/{role}/77 may not use {api}" in rejection
         with send(cluster, tls_dir, "copies") as response:
-            assert json.load(response) == {"engine": "SQLite", "standbys": 0, "is_synchronous": False}
+            database = {"engine": "SQLite", "standbys": 0, "is_synchronous": False}
+            assert json.load(response) == {"database": database, "object_server_problem": None}
     words = ["storage", "backup", "--address", cluster.storage.addr, "--out", tmp_path / "backup"]
     assert "the role operator" in failure(*words, "--tls-dir", certificate(cluster, "worker"))
     assert list(tmp_path.iterdir()) == []
