@@ -8,7 +8,7 @@ import signal
 import pytest
 
 from support.accounts import create_account
-from support.harness import Cluster, create, invoke, until
+from support.harness import Cluster, create, invoke, invoke_ok, until
 
 # An eighth of the worker's descriptors. One sandbox may hold half of the slots.
 SLOTS = 200
@@ -72,8 +72,10 @@ def handler(event, context):
 """
 NODE = """
 const { STS } = require("@aws-sdk/client-sts");
+let clients = 0;
 exports.handler = async (credentials) => {
     await new STS({ credentials, maxAttempts: 1 }).getCallerIdentity({});
+    return ++clients;
 };
 """
 
@@ -120,9 +122,8 @@ def function(client, name, **members):
 def test_a_function_that_creates_an_sdk_client_in_each_invocation_does_not_hang(cluster, client, name):
     keys = {"accessKeyId": cluster.info["access_key_id"], "secretAccessKey": cluster.info["secret_access_key"]}
     create(client, name, {"app.js": NODE}, runtime="nodejs22.x", Timeout=50, MemorySize=2048)
-    client.put_function_concurrency(FunctionName=name, ReservedConcurrentExecutions=1)
-    for _ in range(150):
-        call(client, name, keys)
+    # A busy machine may start further sandboxes, so each sandbox counts its own clients.
+    assert any(invoke_ok(client, name, keys) == 150 for _ in range(1_000))
 
 
 def test_a_sandbox_may_use_all_its_descriptors(client, name):
