@@ -19,9 +19,14 @@ use crate::store::{BACKGROUND, Lock, StoreError, Transaction, params};
 /// The interval at which data expires. AWS may take days.
 const ROUND_MS: u64 = 60_000;
 /// The items that one step adds to an index. The table's writers wait for it.
-const BUILT_AT_ONCE: PageLimits = PageLimits {
+pub(super) const BUILT_AT_ONCE: PageLimits = PageLimits {
     items: 100,
     bytes: 256 << 10,
+};
+/// The same for a background step on a store with one writer, where all tables' writers wait.
+const BUILT_BY_ONLY_WRITER: PageLimits = PageLimits {
+    items: 25,
+    ..BUILT_AT_ONCE
 };
 /// The rows of deleted tables that one step deletes.
 const DELETED_AT_ONCE: usize = 200;
@@ -35,7 +40,12 @@ const BUILDS_MAX: usize = 100;
 const IGNORED_AFTER_S: u64 = 5 * 365 * 86_400;
 
 /// Adds the next items to the unfinished indexes of a locked table. The caller saves the table.
-pub(super) fn build(tx: &Transaction<'_>, table: &mut Table, space: &Space) -> Result<()> {
+pub(super) fn build(
+    tx: &Transaction<'_>,
+    table: &mut Table,
+    space: &Space,
+    limits: PageLimits,
+) -> Result<()> {
     for at in 0..table.indexes.len() {
         let mut index = table.indexes[at].clone();
         let Some(after) = index.built_until.take() else {
@@ -43,7 +53,7 @@ pub(super) fn build(tx: &Transaction<'_>, table: &mut Table, space: &Space) -> R
         };
         let mut range = Range::all();
         range.resume(&after, true);
-        let (items, is_cut) = rows::page(tx, table.id, &range, true, BUILT_AT_ONCE)?;
+        let (items, is_cut) = rows::page(tx, table.id, &range, true, limits)?;
         let built_until = items.last().filter(|_| is_cut).map(|row| row.0.clone());
         let mut writer = Writer::new(tx, table);
         for (position, _, json) in items {
@@ -162,6 +172,11 @@ impl Tables {
     /// Builds all indexes and deletes all garbage, a step of each in turn.
     pub(super) async fn finish_changes(&self) -> Result<()> {
         let mut stalled = Vec::new();
+        let limits = if self.store.has_one_writer() {
+            BUILT_BY_ONLY_WRITER
+        } else {
+            BUILT_AT_ONCE
+        };
         loop {
             let building = self.store.read(BACKGROUND, |tx| {
                 let sql =
@@ -182,7 +197,7 @@ impl Tables {
                 let (own_name, space) = (name.clone(), self.store.space().clone());
                 let built = self.step(move |tx| {
                     if let Some(mut table) = Table::lock(tx, &own_name)? {
-                        build(tx, &mut table, &space)?;
+                        build(tx, &mut table, &space, limits)?;
                         table.save(tx)?;
                     }
                     Ok(true)
@@ -191,6 +206,7 @@ impl Tables {
                     warn!(%error, table = name, "an index cannot be built now");
                     stalled.push(name);
                 }
+                self.store.checkpoint().await;
             }
             if has_garbage {
                 self.step(|tx| Ok(collect_garbage(tx)?)).await?;

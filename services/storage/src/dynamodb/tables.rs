@@ -131,7 +131,8 @@ fn follow_definition(request: &Request, tx: &Transaction<'_>, table: &mut Table)
         request.check_space(&table.owner, needed)?;
     }
     if has_new {
-        background::build(tx, table, request.tables.store.space())?;
+        let space = request.tables.store.space();
+        background::build(tx, table, space, background::BUILT_AT_ONCE)?;
     }
     streams::follow_definition(tx, table, request.now_ms)
 }

@@ -291,9 +291,27 @@ impl Store {
         self.attempt(Access::Export, work).0
     }
 
+    /// Whether each writing transaction waits for all others.
+    pub(crate) fn has_one_writer(&self) -> bool {
+        matches!(self.0.engine, Engine::Sqlite(_))
+    }
+
+    /// Moves SQLite's log into its database without blocking writers. Otherwise a later commit does
+    /// that while all writers wait, which takes long after writes to scattered pages.
+    pub(crate) async fn checkpoint(&self) {
+        let store = self.clone();
+        let moved = blocking::run(move || match &store.0.engine {
+            Engine::Sqlite(sqlite) => sqlite.checkpoint_concurrently(),
+            Engine::Postgres(_) => Ok(()),
+        });
+        if let Err(error) = moved.await.map_err(internal).flatten() {
+            warn!(%error, "the log of the storage's database cannot be written back");
+        }
+    }
+
     /// Waits for the transactions that hold a lock now.
     pub(crate) async fn barrier(&self, owner: &str, name: String) -> Result<(), StoreError> {
-        if matches!(self.0.engine, Engine::Sqlite(_)) {
+        if self.has_one_writer() {
             // Its transactions commit in the order in which they start.
             return Ok(());
         }

@@ -138,9 +138,7 @@ impl Sqlite {
             self.space.make_room();
             OpenConnection::Writer(writer)
         } else {
-            let idle = self.readers.lock().pop();
-            let reader = idle.map_or_else(|| self.new_reader(), Ok)?;
-            OpenConnection::Reader(Some(reader))
+            OpenConnection::Reader(Some(self.take_reader()?))
         };
         let mut session = SqliteSession {
             engine: self,
@@ -155,10 +153,21 @@ impl Sqlite {
         Ok(Box::new(session))
     }
 
-    fn new_reader(&self) -> rusqlite::Result<Connection> {
+    fn take_reader(&self) -> rusqlite::Result<Connection> {
+        if let Some(idle) = self.readers.lock().pop() {
+            return Ok(idle);
+        }
         let reader = connect(&self.file)?;
         reader.pragma_update(None, "query_only", true)?;
         Ok(reader)
+    }
+
+    /// Moves as much of the log into the database as readers allow. This function blocks.
+    pub(super) fn checkpoint_concurrently(&self) -> Result<(), StoreError> {
+        let reader = self.take_reader()?;
+        reader.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |_| Ok(()))?;
+        self.readers.lock().push(reader);
+        Ok(())
     }
 
     /// Returns all free pages to the file system, and restores the ballast.
