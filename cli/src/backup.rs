@@ -24,6 +24,7 @@ use pb::backups_client::BackupsClient;
 use pb::cluster_admin_client::ClusterAdminClient;
 use tokio::io::AsyncWriteExt as _;
 use tokio::signal::unix::{SignalKind, signal};
+use tonic::{Code, Streaming};
 
 use self::report::{Report, contents, summary};
 pub(crate) use self::unpack::VerifiedBackup;
@@ -35,6 +36,9 @@ use crate::{members, up};
 const SILENCE: Duration = Duration::from_secs(90);
 /// The longest wait for the snapshots, which include that of the storage.
 const SNAPSHOT_LIMIT: Duration = Duration::from_mins(65);
+/// The pause between two requests while another backup runs, and their number: about an hour.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRIES_MAX: u32 = 3_600;
 /// The timeout of the request that asks a controller which member is the Raft leader.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(3);
 /// The time between two lines of progress.
@@ -190,14 +194,27 @@ pub(crate) fn create_private(path: &Path) -> anyhow::Result<tokio::fs::File> {
     Ok(tokio::fs::File::from_std(opened))
 }
 
-async fn receive(at: &MembersArgs, temporary: &Path, clock: &SharedClock) -> anyhow::Result<()> {
+/// Starts a backup on the leader. Waits while another one runs, such as a scheduled backup.
+async fn begin(at: &MembersArgs) -> anyhow::Result<(String, Streaming<pb::BackupPart>)> {
     let (addr, channel) = leader(at).await?;
-    let mut client = BackupsClient::new(channel);
-    let started = with_deadline(client.take(pb::TakeBackupRequest {}), SNAPSHOT_LIMIT).await;
-    let mut parts = match started {
-        Ok(reply) => reply.into_inner(),
-        Err(status) => bail!("controller {addr} responded: {}", status.message()),
-    };
+    let (mut client, mut retries) = (BackupsClient::new(channel), 0);
+    loop {
+        match with_deadline(client.take(pb::TakeBackupRequest {}), SNAPSHOT_LIMIT).await {
+            Ok(reply) => return Ok((addr, reply.into_inner())),
+            Err(status) if status.code() == Code::ResourceExhausted && retries < RETRIES_MAX => {
+                if retries == 0 {
+                    eprintln!("waiting until another backup is complete");
+                }
+                retries += 1;
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            Err(status) => bail!("controller {addr} responded: {}", status.message()),
+        }
+    }
+}
+
+async fn receive(at: &MembersArgs, temporary: &Path, clock: &SharedClock) -> anyhow::Result<()> {
+    let (addr, mut parts) = begin(at).await?;
     let mut out = create_private(temporary)?;
     let mut done = 0;
     let mut progress = Progress::new(clock, "received").into_fn();

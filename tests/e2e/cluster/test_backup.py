@@ -205,15 +205,13 @@ def test_a_backup_that_is_interrupted_leaves_nothing(tmp_path):
         def left():
             return [path for path in tmp_path.iterdir() if path.name.startswith(file.name)]
 
-        def begun(number):
+        def start_backup(number):
             # Whoever started these tests may have had them ignore the signal, and children inherit that.
-            process = subprocess.Popen(
+            return subprocess.Popen(
                 [str(HEARTH), "backup", str(file), "--data-dir", str(data)],
-                stderr=subprocess.DEVNULL,
+                stderr=subprocess.PIPE,
                 preexec_fn=lambda: signal.signal(number, signal.SIG_DFL),
             )
-            until(lambda: left() or process.poll() is not None, "the backup writes or ends")
-            return process if process.poll() is None else None
 
         create(cluster.client(), "f", {"app.py": CODE.format(name="f")})
         # Who reads the code waits for ever: nobody writes into the pipe.
@@ -222,10 +220,13 @@ def test_a_backup_that_is_interrupted_leaves_nothing(tmp_path):
         blob.unlink()
         os.mkfifo(blob)
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-            # The controller takes one at a time, and may not have noticed yet that the one before is gone.
-            process = until(lambda: begun(number), "a backup has begun")
-            process.send_signal(number)
-            assert process.wait(30) == 128 + number
+            running = start_backup(number)
+            until(left, "a backup has begun")
+            waiting = start_backup(number)
+            assert waiting.stderr.readline() == b"waiting until another backup is complete\n"
+            for process in (waiting, running):
+                process.send_signal(number)
+                assert process.wait(30) == 128 + number
             assert left() == []
 
 
