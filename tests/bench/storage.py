@@ -58,7 +58,9 @@ class Store:
     def __init__(self, started, items, objects):
         kind, options, self.database = selected_cluster(), {}, None
         if kind is PostgresCluster:
-            database = postgres.Database(durable=True, parent=os.environ.get("BENCH_DIR", "/var/tmp"))
+            # The cache is that of a server which `hearth init` runs (patroni.yaml).
+            parent = os.environ.get("BENCH_DIR", "/var/tmp")
+            database = postgres.Database(durable=True, parent=parent, shared_buffers="256MB")
             options["database"] = self.database = started.enter_context(database)
         self.cluster = started.enter_context(kind(started.folder(), **options))
         self.items, self.objects, self.db = items, objects, self.cluster.client(service="dynamodb")

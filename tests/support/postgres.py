@@ -58,7 +58,7 @@ class Database:
 
     With `tls`, the servers require TLS, and have a certificate of a private CA. Only a `durable` one syncs its files."""
 
-    def __init__(self, tls=False, durable=False, parent="/var/tmp"):
+    def __init__(self, tls=False, durable=False, parent="/var/tmp", **settings):
         # The user `postgres` cannot enter pytest's directories.
         self.folder = tempfile.TemporaryDirectory(prefix="hearth-postgres-", dir=parent)
         self.path, self.tls = pathlib.Path(self.folder.name), tls
@@ -68,7 +68,7 @@ class Database:
         run("initdb", "-D", self.primary.data, "-E", "UTF8", "--no-locale", "--no-sync", "-A", "trust")
         rules = f"local all all trust\nlocal replication all trust\n{'hostssl' if tls else 'host'} all all 127.0.0.1/32 scram-sha-256\n"
         (self.primary.data / "pg_hba.conf").write_text(rules)
-        self.primary.configure(listen_addresses="127.0.0.1", fsync=durable)
+        self.primary.configure(listen_addresses="127.0.0.1", fsync=durable, **settings)
         if tls:
             certificates(self.path)
             shutil.chown(key := self.path / "server.key", "postgres")
