@@ -152,7 +152,10 @@ def test_retries_urls_and_apis_are_named_as_triggers(cluster, client, api, name)
     accepted = invoke(client, name, {"run": FAIL}, InvocationType="Event")[0]["ResponseMetadata"]["RequestId"]
     attempts = explain(api, accepted, lambda found: len(found["Attempts"]) == 3)["Attempts"]
     assert [one["Trigger"]["Attempt"] for one in attempts] == [1, 2, 3]
-    assert attempts[1]["Phases"]["QueueUs"] > 100_000
+    # The retry's delay starts when the attempt ends, but its queue phase only when the log has the failure.
+    failure_us = attempts[0]["StartTimeUs"] + attempts[0]["DurationUs"]
+    queue_us = attempts[1]["Phases"]["QueueUs"]
+    assert queue_us > 0 and attempts[1]["StartTimeUs"] + queue_us - failure_us > 100_000
     first = api.get_invocation(RequestId=accepted, SpanId=attempts[0]["SpanId"], NearTimeUs=attempts[0]["StartTimeUs"])
     assert first["Invocation"] == attempts[0]
 
