@@ -329,7 +329,7 @@ def small_disk(path):
 def test_a_full_database_rejects_writes_and_loses_nothing(cluster, both, name):
     primary, client = cluster.database.primary, both[0]
     client.write_all("kept")
-    # The log stays on its disk: without room for that, PostgreSQL stops, and is merely unreachable.
+    # The log stays on its disk. The next test fills that one.
     with small_disk(disk := cluster.database.path / "disk") as (filler, fill):
         subprocess.run(["chown", "postgres", disk], check=True)
         primary.sql(f"CREATE TABLESPACE small LOCATION '{disk}'")
@@ -346,6 +346,33 @@ def test_a_full_database_rejects_writes_and_loses_nothing(cluster, both, name):
             primary.sql("ALTER TABLE hearth.s3_chunks SET TABLESPACE pg_default")
             primary.sql("DROP TABLESPACE small")
     assert client.contents() == [["kept", "later"]] * 3
+
+
+def test_a_database_without_room_for_its_log_loses_nothing(tmp_path, name):
+    acknowledged = []
+
+    def write_until_rejected():
+        for number in range(1_000):
+            client.s3.put_object(Bucket=name, Key=f"{number:03}", Body=b"%d" % number * (1 << 20))
+            acknowledged.append(str(number) * (1 << 20))
+
+    # With segments of the log that are never reused, the next one needs new room.
+    with Database(wal_recycle="off") as database, small_disk(disk := database.path / "disk") as (filler, fill):
+        primary, log = database.primary, database.primary.data / "pg_wal"
+        primary.crash()
+        subprocess.run(["mv", log, disk], check=True)
+        log.symlink_to(disk / log.name)
+        with PostgresCluster(tmp_path, database=database) as cluster:
+            client = Client(cluster, name).create()
+            fill()
+            assert refused(write_until_rejected).status in (500, 503, 507)
+            assert acknowledged and "No space left" in primary.data.with_suffix(".log").read_text()
+            filler.unlink()
+            primary.crash()
+            primary.start()
+            # The rejected write had an unknown outcome.
+            assert until(client.objects, "the node serves again")[: len(acknowledged)] == acknowledged
+            client.write_all("later")
 
 
 def test_all_nodes_keep_the_budget_of_a_disk_that_only_one_can_see(cluster, both, name, tmp_path):
