@@ -29,6 +29,7 @@ mod api;
 pub mod backup;
 mod blob_gc;
 pub mod blobs;
+mod checksum;
 mod document;
 mod drain;
 mod encryption;

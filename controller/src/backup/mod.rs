@@ -43,12 +43,12 @@ pub(crate) use restore::upload_blobs;
 pub use restore::{NewCluster, RestoreError, RestoreSummary, restore};
 pub(crate) use schedule::{BackupMetrics, BackupSchedule, BackupTarget};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 pub use source::BackupSource;
 pub(crate) use storage::StorageClient;
 pub(crate) use stream::{BackupParts, ChunkStream, MetadataSnapshot, file};
 
 use crate::blobs::{BlobError, Digest};
+use crate::checksum::Sha256;
 
 /// The format of the file and of the data in it. Other versions are rejected.
 pub const FORMAT_VERSION: u32 = hearth_node::data_dir::FORMAT;
@@ -169,7 +169,7 @@ impl Member {
         Self {
             path: METADATA.to_owned(),
             bytes: content.len() as u64,
-            sha256: hex::encode(Sha256::digest(content)),
+            sha256: Digest::of(content).to_string(),
         }
     }
 
@@ -491,7 +491,7 @@ mod tests {
     /// other checks can reject it.
     fn signed(mut content: Vec<u8>) -> Vec<u8> {
         content.truncate(content.len() - TAIL_BYTES);
-        let tail = tail(Sha256::new_with_prefix(&content));
+        let tail = tail(Sha256::default().chain_update(&content));
         content.extend(tail);
         content
     }

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, stream};
 use serde::Deserialize;
-use sha2::{Digest as _, Sha256};
 use tokio::io::AsyncReadExt as _;
 
 use super::source::{BackupInput, BackupSource};
@@ -17,6 +16,7 @@ use super::{
     Part, TAIL_BYTES, header, padding, tail,
 };
 use crate::blobs::{CHUNK_BYTES, Digest};
+use crate::checksum::Sha256;
 
 /// The largest accepted chunk of a part, bytes.
 const MAX_CHUNK_BYTES: u64 = 16 << 20;
@@ -118,7 +118,7 @@ impl BackupReader {
         }
         Ok(Self {
             input,
-            sum: Sha256::new().chain_update(block).chain_update(&padded),
+            sum: Sha256::default().chain_update(&block).chain_update(&padded),
             done: (BLOCK_BYTES + padded.len()) as u64,
             length,
             chunks: manifest.parts().map(|part| (part, 0)).collect(),
@@ -146,13 +146,13 @@ impl BackupReader {
             let problem = format!("the member at byte {} is unexpected", self.done);
             return Err(VerifyError::Inconsistent(problem));
         };
-        self.sum.update(block);
+        self.sum.update(&block);
         self.done += BLOCK_BYTES as u64;
         self.open = Some(OpenMember {
             path,
             bytes,
             left: bytes,
-            expected: sha256.map(|sha256| (sha256, Sha256::new())),
+            expected: sha256.map(|sha256| (sha256, Sha256::default())),
         });
         Ok(Some(entry))
     }

@@ -13,13 +13,13 @@ use http::{Request, StatusCode};
 use http_body_util::{BodyExt as _, Empty};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
-use sha2::{Digest as _, Sha256};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
 use super::stream::ChunkStream;
 use super::{BackupError, PART_CHUNK_BYTES};
+use crate::checksum::Sha256;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest wait for the storage to copy its databases.
@@ -109,7 +109,7 @@ impl StorageClient {
         let download = Download {
             body: Some(body),
             buffer: BytesMut::new(),
-            sum: Sha256::new(),
+            sum: Sha256::default(),
             _connection: connection,
         };
         let chunks = stream::try_unfold(download, Download::next);

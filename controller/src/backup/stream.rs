@@ -9,7 +9,6 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use hearth_core::store::Documents;
 use hearth_node::blocking;
-use sha2::{Digest as _, Sha256};
 use tokio::task::JoinError;
 
 use super::{
@@ -17,6 +16,7 @@ use super::{
     padding, tail,
 };
 use crate::blobs::{BlobError, BlobStore, CHUNK_BYTES, Digest};
+use crate::checksum::Sha256;
 use crate::raft::WriteSnapshot;
 
 /// Chunks of a file.
@@ -192,7 +192,7 @@ fn fill(bytes: u64) -> ChunkStream {
 /// Hashes the content as it streams, and appends the trailer with its digest. After an error,
 /// nothing more is sent.
 fn with_digest(content: ChunkStream) -> ChunkStream {
-    let state = Some((content, Sha256::new()));
+    let state = Some((content, Sha256::default()));
     stream::unfold(state, |state| async move {
         let (mut content, mut sum) = state?;
         match content.next().await {

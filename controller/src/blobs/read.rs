@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
-use sha2::{Digest as _, Sha256};
 
 use super::{BlobError, BlobStream, Digest, MAX_BLOB_BYTES};
+use crate::checksum::Sha256;
 
 /// Computes the digest and the size of a blob incrementally, chunk by chunk.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ impl DigestCheck {
 
     /// Returns the digest of all bytes.
     pub(super) fn digest(self) -> Digest {
-        Digest(self.sum.finalize().into())
+        Digest(self.sum.finalize())
     }
 }
 

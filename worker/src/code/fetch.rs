@@ -7,16 +7,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use hearth_core::function::CodeRef;
-use hearth_core::ids::Digest;
 use hearth_core::image::{Descriptor, Reference};
 use hearth_node::disk::write_within_budget;
 use hearth_node::{NodeEnv, blocking};
 use hearth_oci_registry::{Image, Registry};
 use hearth_proto::internal::v1 as pb;
 use pb::blob_peer_client::BlobPeerClient;
-use sha2::{Digest as _, Sha256};
 use tracing::debug;
 
 use super::{CodeError, PackageSource};
@@ -128,7 +127,7 @@ impl RemotePackageSource {
         let opened = hearth_node::grpc::with_deadline(client.get_blob(request), CHUNK_DEADLINE);
         let mut chunks = opened.await.map_err(|e| peer(&e.message()))?.into_inner();
         let mut file = create(path).await.map_err(own)?;
-        let (mut hash, mut length) = (Sha256::new(), 0);
+        let (mut hash, mut length) = (Context::new(&SHA256), 0);
         loop {
             let next = hearth_node::grpc::with_deadline(chunks.message(), CHUNK_DEADLINE);
             let Some(chunk) = next.await.map_err(|e| peer(&e.message()))? else {
@@ -141,7 +140,7 @@ impl RemotePackageSource {
             hash.update(&chunk.data);
             file = write(file, chunk.data).await.map_err(own)?;
         }
-        if Digest(hash.finalize().into()) != code.digest {
+        if hash.finish().as_ref() != code.digest.0 {
             return Err(peer(&"the content does not match the digest"));
         }
         Ok(())
