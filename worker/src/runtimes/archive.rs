@@ -2,10 +2,13 @@
 //! package registry.
 
 use std::fs;
+use std::io::{self, BufReader, BufWriter, ErrorKind, Write as _};
 use std::path::Path;
 use std::process::Stdio;
 
+use flate2::bufread::MultiGzDecoder;
 use hearth_core::architecture::{ARM64, X86_64};
+use hearth_node::blocking;
 use tokio::process::Command;
 
 use super::build_dir::BuildDir;
@@ -14,6 +17,7 @@ use super::install::{InstallError, Installer, disk};
 use super::{installed, machine, read_manifest};
 
 const ADVICE: &str = "tar and gzip are needed";
+const BUFFER_BYTES: usize = 64 << 10;
 
 fn failed(step: &str, output: impl Into<String>) -> InstallError {
     InstallError::Step {
@@ -69,20 +73,20 @@ pub struct ArchiveContent {
 pub async fn inspect(file: &Path) -> Result<ArchiveContent, InstallError> {
     let step = format!("reading {}", file.display());
     let mut command = Command::new("tar");
-    command.stdout(Stdio::piped()).stderr(Stdio::piped());
-    command
-        .args(["--extract", "--gzip", "--to-stdout", "--file"])
-        .arg(file);
     // The members come in the archive's order, which is by name. The first has no line feed.
-    command.args([
-        format!("./{}", machine::PACK_FILE),
-        format!("./{}", super::MANIFEST),
-    ]);
-    let output = command
-        .output()
-        .await
-        .map_err(|error| failed(&step, format!("{error}: {ADVICE}")))?;
-    let text = String::from_utf8_lossy(&output.stdout);
+    command
+        .args(["--extract", "--to-stdout", "--file=-"])
+        .args([
+            format!("./{}", machine::PACK_FILE),
+            format!("./{}", super::MANIFEST),
+        ]);
+    let invalid = |reason: &str| {
+        let text = "the file is incomplete, or was not created by `hearth runtime export`";
+        failed(&step, format!("{text} ({reason})"))
+    };
+    let output = pipe_decompressed(file, command).await;
+    let output = output.map_err(|error| invalid(&error.to_string()))?;
+    let text = String::from_utf8_lossy(&output);
     let found = [("x86_64", X86_64), ("aarch64", ARM64)]
         .into_iter()
         .find_map(|(machine, architecture)| {
@@ -93,14 +97,43 @@ pub async fn inspect(file: &Path) -> Result<ArchiveContent, InstallError> {
                 architecture,
             })
         });
-    let found =
-        found.filter(|found| output.status.success() && super::is_valid_name(&found.runtime));
-    found.ok_or_else(|| {
-        failed(
-            &step,
-            "the file is incomplete, or was not created by `hearth runtime export`",
-        )
-    })
+    let found = found.filter(|found| super::is_valid_name(&found.runtime));
+    found.ok_or_else(|| invalid("it has no valid manifest"))
+}
+
+/// Runs a program with the content of a gzip file as its input, and returns its output. `flate2` is
+/// more than twice as fast as the `gzip` that `tar` would start.
+async fn pipe_decompressed(file: &Path, mut command: Command) -> io::Result<Vec<u8>> {
+    let compressed = BufReader::with_capacity(BUFFER_BYTES, fs::File::open(file)?);
+    let (reader, writer) = io::pipe()?;
+    command.stdin(reader).kill_on_drop(true);
+    let child = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn();
+    let child = child.map_err(|error| io::Error::other(format!("{error}: {ADVICE}")))?;
+    // It holds the pipe open, so a write would block forever once the program has exited.
+    drop(command);
+    let copy = move || {
+        let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
+        io::copy(&mut MultiGzDecoder::new(compressed), &mut writer)?;
+        writer.flush()
+    };
+    let (copied, output) = tokio::join!(blocking::run(copy), child.wait_with_output());
+    let output = output?;
+    match copied? {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe || output.status.success() => {
+            Err(error)
+        }
+        _ if output.status.success() => Ok(output.stdout),
+        _ => {
+            let errors = String::from_utf8_lossy(&output.stderr);
+            let first = errors.lines().next().map(str::to_owned);
+            Err(io::Error::other(
+                first.unwrap_or_else(|| output.status.to_string()),
+            ))
+        }
+    }
 }
 
 impl Installer {
@@ -115,19 +148,11 @@ impl Installer {
         let work = BuildDir::open(&self.dir, "import")?;
         let mut command = Command::new("tar");
         command
-            .stderr(Stdio::piped())
-            .args([
-                "--extract",
-                "--gzip",
-                "--preserve-permissions",
-                "--numeric-owner",
-                "--same-owner",
-                "--file",
-            ])
-            .arg(file)
-            .arg("--directory")
+            .args(["--extract", "--file=-", "--preserve-permissions"])
+            .args(["--numeric-owner", "--same-owner", "--directory"])
             .arg(work.pack());
-        run(&mut command, &step, ADVICE).await?;
+        let extracted = pipe_decompressed(file, command).await;
+        extracted.map_err(|error| failed(&step, error.to_string()))?;
         let manifest = read_manifest(&work.pack()).map_err(|e| failed(&step, e.to_string()))?;
         let manifest = manifest.ok_or_else(|| failed(&step, "it holds no runtime pack"))?;
         let is_plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_');
@@ -192,5 +217,33 @@ mod tests {
         let error = installer.import(&other).await.unwrap_err();
         assert!(error.to_string().contains("importing"), "{error}");
         assert_eq!(installed(&there), ["r1"]);
+    }
+
+    #[tokio::test]
+    async fn a_damaged_archive_is_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        let (here, there) = (dir.path().join("here"), dir.path().join("there"));
+        let manifest = b"name = \"r1\"\nrecipe = \"1\"\nargv = [\"/bin/r\"]\n";
+        write(&here.join("r1").join(crate::runtimes::MANIFEST), manifest).unwrap();
+        let machine_file = here.join("r1").join(machine::PACK_FILE);
+        write(&machine_file, machine::NATIVE.as_bytes()).unwrap();
+        let file = dir.path().join("r1.tar.gz");
+        export(&here, "r1", &file).await.unwrap();
+        assert_eq!(inspect(&file).await.unwrap().runtime, "r1");
+
+        // Only gzip's trailer reveals the first two. The third is larger than a pipe, and no tar.
+        let intact = fs::read(&file).unwrap();
+        let mut wrong_checksum = intact.clone();
+        wrong_checksum[intact.len() - 8] ^= 1;
+        let mut no_tar = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        no_tar.write_all(&vec![1; 4 << 20]).unwrap();
+        let truncated = intact[..intact.len() - 4].to_vec();
+        let installer = Installer::open(&there, |_| {}).await.unwrap();
+        for content in [truncated, wrong_checksum, no_tar.finish().unwrap()] {
+            fs::write(&file, content).unwrap();
+            assert!(inspect(&file).await.is_err());
+            assert!(installer.import(&file).await.is_err());
+        }
+        assert!(installed(&there).is_empty());
     }
 }
