@@ -33,14 +33,15 @@ fn transaction(writes: Vec<DocumentWrite>) -> Transaction {
 
 /// Uploads an exported runtime, and waits until the workers have installed it.
 pub(crate) async fn publish(store: &OperatorStore, file: &Path) -> anyhow::Result<()> {
-    wait_with_limit(store, &upload(store, file).await?).await
+    wait_for_workers(store, &upload(store, file).await?).await
 }
 
-/// Publishes the archives `NAME.tar.gz` of runtimes that the cluster does not distribute yet.
-pub(crate) async fn publish_missing(
+/// Uploads the archives `NAME.tar.gz` of runtimes that the cluster does not distribute yet. Returns
+/// the cluster's archive for each file.
+pub(crate) async fn upload_missing(
     store: &OperatorStore,
     files: &[PathBuf],
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Vec<RuntimeArchive>> {
     let mut archives = Vec::new();
     for file in files {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
@@ -50,10 +51,7 @@ pub(crate) async fn publish_missing(
             None => upload(store, file).await?,
         });
     }
-    for archive in &archives {
-        wait_with_limit(store, archive).await?;
-    }
-    Ok(())
+    Ok(archives)
 }
 
 async fn upload(store: &OperatorStore, file: &Path) -> anyhow::Result<RuntimeArchive> {
@@ -87,7 +85,11 @@ async fn upload(store: &OperatorStore, file: &Path) -> anyhow::Result<RuntimeArc
     Ok(archive)
 }
 
-async fn wait_with_limit(store: &OperatorStore, archive: &RuntimeArchive) -> anyhow::Result<()> {
+/// Waits until the connected workers have installed an archive.
+pub(crate) async fn wait_for_workers(
+    store: &OperatorStore,
+    archive: &RuntimeArchive,
+) -> anyhow::Result<()> {
     let waited = tokio::time::timeout(WAIT_LIMIT, wait(store, archive)).await;
     waited.context("some workers have not installed it yet, and keep trying")?
 }

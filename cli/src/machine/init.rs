@@ -118,10 +118,18 @@ pub(crate) async fn run(mut args: InitArgs) -> anyhow::Result<()> {
         membership.save()?;
         membership.machine
     };
-    Box::pin(setup::start(&machine)).await?;
-    crate::root_key::refresh(&MembersArgs::of_this_machine()).await;
+    let executable = setup::start_controller(&machine).await?;
     let store = OperatorStore::connect(&MembersArgs::of_this_machine()).await?;
-    distribution::publish_missing(&store, &bundled_runtimes()?).await?;
+    let bundled = bundled_runtimes()?;
+    let (started, archives) = tokio::join!(
+        Box::pin(setup::start_other_nodes(&machine, &executable)),
+        Box::pin(distribution::upload_missing(&store, &bundled)),
+    );
+    started?;
+    crate::root_key::refresh(&MembersArgs::of_this_machine()).await;
+    for archive in archives? {
+        distribution::wait_for_workers(&store, &archive).await?;
+    }
     print_summary(&machine, &store).await
 }
 

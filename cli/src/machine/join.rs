@@ -94,7 +94,8 @@ pub(crate) async fn run(args: JoinArgs) -> anyhow::Result<()> {
         membership.save()?;
         membership.machine
     };
-    Box::pin(setup::start(&machine)).await?;
+    let executable = setup::start_controller(&machine).await?;
+    Box::pin(setup::start_other_nodes(&machine, &executable)).await?;
     for node in machine.nodes()? {
         let waited =
             tokio::time::timeout(RUNTIMES_LIMIT, wait_for_runtimes(&node, &controller)).await;

@@ -218,42 +218,56 @@ fn write_options(role: NodeRole, options: &toml::Table) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts the machine's nodes, and waits until each is ready.
-pub(super) async fn start(machine: &Machine) -> anyhow::Result<()> {
+/// Installs the units of all nodes, and starts the machine's controller if it has one. Returns the
+/// executable for the other nodes.
+pub(super) async fn start_controller(machine: &Machine) -> anyhow::Result<PathBuf> {
     end()?;
-    let nodes = machine.nodes()?;
     let executable = systemd::install().await?;
     // A repeated command must not upgrade a node: `hearth upgrade` does that, in the right order.
     let selected = machine.roles.iter().find_map(|r| systemd::selected(*r));
-    for node in nodes {
-        println!("Starting {node}");
-        if systemd::selected(node.role).is_none() {
-            systemd::select(node.role, selected.as_ref().unwrap_or(&executable))?;
-        }
-        if node.role == NodeRole::Storage {
-            super::restore::restore_storage().await?;
-        }
-        systemd::systemctl(&["enable", "--now"], node.role).await?;
-        if node.role == NodeRole::Controller && !machine.controllers.is_empty() {
-            systemd::wait_until(&node, NodeState::Running).await?;
-            add_controller(&node).await?;
-        }
-        // The cluster's first worker may be on a machine that has not joined yet.
-        let needs_worker = node.role == NodeRole::Gateway && !machine.has(NodeRole::Worker);
-        let state = if needs_worker {
-            NodeState::Running
-        } else {
-            NodeState::Ready
-        };
-        systemd::wait_until(&node, state).await?;
-        if node.role == NodeRole::Controller
-            && database::runs_on(machine, &ClusterSettings::load()?)
-        {
-            Box::pin(database::start(machine)).await?;
-        }
+    let executable = selected.unwrap_or(executable);
+    Box::pin(start_node(machine, NodeRole::Controller, &executable)).await?;
+    Ok(executable)
+}
+
+/// Starts the database and the nodes that follow the controller, and waits until each is ready.
+pub(super) async fn start_other_nodes(machine: &Machine, executable: &Path) -> anyhow::Result<()> {
+    // The worker needs no storage, so it installs runtimes while the database starts.
+    start_node(machine, NodeRole::Worker, executable).await?;
+    if database::runs_on(machine, &ClusterSettings::load()?) {
+        Box::pin(database::start(machine)).await?;
     }
+    start_node(machine, NodeRole::Storage, executable).await?;
+    start_node(machine, NodeRole::Gateway, executable).await?;
     store_client_ca()?;
     super::floating_ip::start(machine).await
+}
+
+/// Starts the machine's node of a role, if it has one, and waits until it is ready.
+async fn start_node(machine: &Machine, role: NodeRole, executable: &Path) -> anyhow::Result<()> {
+    let Some(node) = machine.nodes()?.into_iter().find(|node| node.role == role) else {
+        return Ok(());
+    };
+    println!("Starting {node}");
+    if systemd::selected(role).is_none() {
+        systemd::select(role, executable)?;
+    }
+    if role == NodeRole::Storage {
+        super::restore::restore_storage().await?;
+    }
+    systemd::systemctl(&["enable", "--now"], role).await?;
+    if role == NodeRole::Controller && !machine.controllers.is_empty() {
+        systemd::wait_until(&node, NodeState::Running).await?;
+        add_controller(&node).await?;
+    }
+    // The cluster's first worker may be on a machine that has not joined yet.
+    let needs_worker = role == NodeRole::Gateway && !machine.has(NodeRole::Worker);
+    let state = if needs_worker {
+        NodeState::Running
+    } else {
+        NodeState::Ready
+    };
+    systemd::wait_until(&node, state).await
 }
 
 /// Copies the clients' CA from this machine's gateway into the cluster's settings, which every user
