@@ -6,7 +6,7 @@ use hearth_node::tls::NodeRole;
 use crate::promotion::VOTERS_MAX;
 pub use crate::state::tokens::MACHINE_ROLE;
 
-/// The roles that a machine can run, in the order in which they start.
+/// The roles that a machine can run, in the order in which an upgrade restarts them.
 pub const ROLES: [NodeRole; 4] = [
     NodeRole::Controller,
     NodeRole::Storage,
@@ -84,7 +84,7 @@ pub(crate) fn has_database(settings: &str) -> bool {
     keys.any(|(key, _)| key.trim() == "database")
 }
 
-/// Returns the roles of a machine in the order in which they start. In a cluster with a database,
+/// Returns the roles of a machine in the order of [`ROLES`]. In a cluster with a database,
 /// each gateway has a storage node beside it, and so has each controller for its backups.
 pub fn with_storage(roles: &[NodeRole], has_database: bool) -> Vec<NodeRole> {
     let needs_storage = has_database && roles.iter().any(|role| *role != NodeRole::Worker);

@@ -208,7 +208,7 @@ async fn enroll(
         machine: Machine {
             number: token.machine,
             address,
-            roles: super::in_start_order(&roles),
+            roles: super::in_role_order(&roles),
             controllers: reply.controllers,
         },
         files: files

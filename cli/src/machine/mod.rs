@@ -83,7 +83,7 @@ pub(crate) struct Machine {
     pub(crate) number: u64,
     /// The address at which other machines reach it.
     pub(crate) address: IpAddr,
-    /// Its roles, in the order in which they start.
+    /// Its roles, in the order of [`ROLES`].
     pub(crate) roles: Vec<NodeRole>,
     /// The `host:port` of the other controllers at the time when it joined.
     pub(crate) controllers: Vec<String>,
@@ -138,7 +138,7 @@ impl Machine {
         self.roles.contains(&role)
     }
 
-    /// Returns the machine's nodes, in the order in which they start.
+    /// Returns the machine's nodes, in the order of [`ROLES`].
     pub(crate) fn nodes(&self) -> anyhow::Result<Vec<LocalNode>> {
         let load = |role: &NodeRole| {
             let path = options_path(*role);
@@ -214,8 +214,8 @@ fn parse_role(text: &str) -> Result<NodeRole, &'static str> {
     role.ok_or("the roles are controller, worker, gateway and storage")
 }
 
-/// Returns the roles in the order in which they start, each once.
-fn in_start_order(roles: &[NodeRole]) -> Vec<NodeRole> {
+/// Returns the roles in the order of [`ROLES`], each once.
+fn in_role_order(roles: &[NodeRole]) -> Vec<NodeRole> {
     ROLES.into_iter().filter(|r| roles.contains(r)).collect()
 }
 

@@ -119,7 +119,7 @@ fn pending_roles() -> anyhow::Result<Vec<NodeRole>> {
 
 /// Marks the machine's configuration, and the data of these roles, as incomplete.
 fn begin(roles: &[NodeRole]) -> anyhow::Result<()> {
-    let all = super::in_start_order(&[roles, &pending_roles()?].concat());
+    let all = super::in_role_order(&[roles, &pending_roles()?].concat());
     let names: Vec<_> = all.into_iter().map(NodeRole::as_str).collect();
     write(&config_path(PENDING_FILE), &names.join("\n"), 0o600)
 }
