@@ -1,6 +1,6 @@
 //! Parses JSON with a limit on the memory of the parsed document.
 //!
-//! Limiting the text's length is not enough, because the 7 bytes `{"":0},` take 700 bytes as a
+//! Limiting the text's length is not enough, because the 7 bytes `{"":0},` take 500 bytes as a
 //! [`Value`]. So a scan that builds no values first estimates the memory. serde_json itself limits
 //! the depth to 128.
 
@@ -13,18 +13,18 @@ pub use crate::json_text::{RESERVED_NAME, compact, select, unquote};
 use crate::json_text::{has_reserved_name, with_substitutes};
 use crate::memory_limit;
 
-/// Bytes of an object's first B-tree node, which has room for `NODE_MEMBERS` members.
-pub const OBJECT_BYTES: usize = 640;
-const NODE_MEMBERS: usize = 11;
-/// Estimated bytes of each object member beyond the first B-tree node, allowing for half-empty
-/// nodes.
-const MEMBER_BYTES: usize = 128;
+/// Bytes of an object's first entries and hash table, which have room for `FIRST_MEMBERS` members.
+pub const OBJECT_BYTES: usize = 384;
+const FIRST_MEMBERS: usize = 3;
+/// Estimated bytes of each object member beyond the first allocation: an entry of 104 bytes, its
+/// slot in the hash table, and the average spare capacity.
+pub const MEMBER_BYTES: usize = 176;
 /// Bytes of an array's first allocation, which has room for `FIRST_ELEMENTS` elements.
-pub const ARRAY_BYTES: usize = 144;
+pub const ARRAY_BYTES: usize = 304;
 const FIRST_ELEMENTS: usize = 4;
 /// Estimated bytes of each array element beyond the first allocation, including the average spare
 /// capacity.
-pub const ELEMENT_BYTES: usize = 48;
+pub const ELEMENT_BYTES: usize = 108;
 /// Bytes that the allocator needs for a string, besides its content.
 pub const STRING_BYTES: usize = 32;
 
@@ -32,15 +32,19 @@ pub const STRING_BYTES: usize = 32;
 /// parsing.
 const UNSCANNED_MAX_BYTES: usize = 64 << 10;
 /// The memory that [`from_accepted`] allows in addition to [`memory_limit`]. The densest text of
-/// 256 KiB needs 34 MiB.
+/// 256 KiB, which is nested arrays, needs 38 MiB.
 const ACCEPTED_BYTES: usize = 28 << 20;
+/// The lowest memory limit of a text. A flat list of 256 KiB, such as `[0,0]`, is a valid message on
+/// AWS and needs 13.5 MiB.
+const LIMIT_MIN_BYTES: usize = 14 << 20;
 /// The number of nesting levels that the scan tracks. serde_json builds no deeper values.
 pub(crate) const LEVELS_MAX: usize = 128;
 
 /// Parses a document like `serde_json::from_slice`.
 ///
 /// # Errors
-/// The text is not JSON of this type, or its parsed form would exceed [`memory_limit`].
+/// The text is not JSON of this type, or its parsed form would exceed both [`memory_limit`] and
+/// 14 MiB.
 pub fn from_slice<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Error> {
     check(text, 0)?;
     serde_json::from_slice(text)
@@ -93,6 +97,7 @@ pub fn from_prefix(text: &str) -> Option<Value> {
 
 fn check(text: &[u8], extra_bytes: usize) -> Result<(), Error> {
     let limit = memory_limit(text.len()).saturating_add(extra_bytes);
+    let limit = limit.max(LIMIT_MIN_BYTES);
     if text.len() > UNSCANNED_MAX_BYTES && scan(text, limit) > limit {
         Err(Error::custom("the document has too many values"))
     } else if has_reserved_name(text) {
@@ -111,10 +116,10 @@ struct Level {
 }
 
 /// Estimates how many bytes of memory a JSON text takes once parsed into a [`Value`]. The text need
-/// not be valid. The scan stops as soon as the estimate exceeds [`memory_limit`].
+/// not be valid. The scan stops as soon as the estimate exceeds the limit of [`from_slice`].
 #[must_use]
 pub fn parsed_size(text: &[u8]) -> usize {
-    scan(text, memory_limit(text.len()))
+    scan(text, memory_limit(text.len()).max(LIMIT_MIN_BYTES))
 }
 
 fn scan(text: &[u8], limit: usize) -> usize {
@@ -177,9 +182,8 @@ pub(crate) fn string_length(text: &[u8]) -> usize {
 /// entries.
 pub(crate) fn entry_size(is_object: bool, before: usize) -> usize {
     match (is_object, before) {
-        (true, 0) => OBJECT_BYTES,
-        (true, NODE_MEMBERS) => 2 * OBJECT_BYTES,
-        (true, 1..NODE_MEMBERS) | (false, 1..FIRST_ELEMENTS) => 0,
+        (true, 0 | FIRST_MEMBERS) => OBJECT_BYTES,
+        (true, 1..FIRST_MEMBERS) | (false, 1..FIRST_ELEMENTS) => 0,
         (true, _) => MEMBER_BYTES,
         (false, 0 | FIRST_ELEMENTS) => ARRAY_BYTES,
         (false, _) => ELEMENT_BYTES,
@@ -205,6 +209,15 @@ pub fn size_of(value: &Value) -> usize {
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => 0,
     }
+}
+
+/// Returns the text of a value with the members of all objects sorted by name. Objects keep their
+/// order otherwise, so use this for a text that is hashed or compared.
+#[must_use]
+pub fn sorted_text(value: &Value) -> String {
+    let mut sorted = value.clone();
+    sorted.sort_all_objects();
+    sorted.to_string()
 }
 
 /// Returns the nesting depth of a value.
@@ -235,8 +248,16 @@ mod tests {
     }
 
     #[test]
+    fn a_flat_list_of_256_kib_is_read() {
+        for item in ["0", r#""""#, r#""a""#, "[]"] {
+            let text = list(item, (256 << 10) / (item.len() + 1));
+            assert!(from_str::<Value>(&text).is_ok(), "{item}");
+        }
+    }
+
+    #[test]
     fn the_densest_accepted_payload_is_read() {
-        let item = format!("{}0{}", r#"{"":"#.repeat(100), "}".repeat(100));
+        let item = format!("{}0{}", "[".repeat(100), "]".repeat(100));
         let text = list(&item, (256 << 10) / item.len());
         assert!(from_str::<Value>(&text).is_err());
         assert!(from_accepted::<Value>(text.as_bytes()).is_ok());
@@ -284,9 +305,15 @@ mod tests {
 
     #[test]
     fn unscanned_documents_cannot_reach_the_limit() {
-        let item = format!("{}0{}", r#"{"":"#.repeat(100), "}".repeat(100));
+        let item = format!("{}0{}", "[".repeat(100), "]".repeat(100));
         let text = list(&item, UNSCANNED_MAX_BYTES / item.len());
         assert!(parsed_size(text.as_bytes()) < memory_limit(0));
+    }
+
+    #[test]
+    fn sorted_text_ignores_the_order_of_members() {
+        let value: Value = from_str(r#"{"b":[{"d":1,"c":2}],"a":0}"#).unwrap();
+        assert_eq!(sorted_text(&value), r#"{"a":0,"b":[{"c":2,"d":1}]}"#);
     }
 
     #[test]

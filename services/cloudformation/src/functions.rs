@@ -194,7 +194,8 @@ fn call(name: &str, argument: &Value, known: &dyn ResolveContext, left: usize) -
         "Fn::ImportValue" => known.import(&text(&resolved(argument)?))?,
         "Fn::GetAZs" => Value::from(known.zones()),
         "Fn::Cidr" => crate::cidr::blocks(&list(resolved(argument)?)).map_err(wrong)?,
-        "Fn::ToJsonString" => Value::String(resolved(argument)?.to_string()),
+        // Sorted, so that reordering members does not update the resource.
+        "Fn::ToJsonString" => Value::String(json::sorted_text(&resolved(argument)?)),
         "Fn::Length" => Value::from(list(resolved(argument)?).len()),
         other => {
             return Err(malformed(&format!(

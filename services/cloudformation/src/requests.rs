@@ -40,6 +40,24 @@ pub enum Change {
     Delete(ResourceState),
 }
 
+impl Change {
+    /// Sorts all properties, so that the digest of a request does not depend on their order.
+    fn sort(&mut self) {
+        let sort = |members: &mut Map<String, Value>| {
+            members.sort_keys();
+            members.values_mut().for_each(Value::sort_all_objects);
+        };
+        match self {
+            Self::Create(properties) => sort(properties),
+            Self::Update(found, properties) => {
+                sort(&mut found.properties);
+                sort(properties);
+            }
+            Self::Delete(found) => sort(&mut found.properties),
+        }
+    }
+}
+
 /// The progress of a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestProgress {
@@ -142,10 +160,11 @@ pub fn requires_replacement(cx: &Context, kind: &str, property: &str) -> bool {
 pub async fn begin(
     cx: &Context,
     kind: &str,
-    change: Change,
+    mut change: Change,
     role: Option<String>,
     token: Option<String>,
 ) -> Result<RequestProgress, RequestRejection> {
+    change.sort();
     let digest = uuid::from_text(&format!("{kind} {change:?}"));
     let unique = match &token {
         Some(token) => uuid::from_text(&format!("{} {token}", cx.account())),

@@ -270,15 +270,14 @@ impl Template {
         names.into_iter().filter_map(name).collect()
     }
 
-    /// Returns the declared resources by name.
+    /// Returns the declared resources, sorted by name.
     pub(crate) fn resources(&self) -> impl Iterator<Item = DeclaredResource<'_>> {
-        self.section("Resources")
-            .iter()
-            .map(|(name, body)| DeclaredResource {
-                name,
-                kind: body.get("Type").and_then(Value::as_str).unwrap_or_default(),
-                body,
-            })
+        let sorted: BTreeMap<&String, &Value> = self.section("Resources").iter().collect();
+        sorted.into_iter().map(|(name, body)| DeclaredResource {
+            name,
+            kind: body.get("Type").and_then(Value::as_str).unwrap_or_default(),
+            body,
+        })
     }
 
     /// Returns one declared resource.

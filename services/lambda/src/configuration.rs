@@ -66,7 +66,9 @@ struct PassthroughMembers(BTreeMap<String, String>);
 impl PassthroughMembers {
     fn put(&mut self, name: &str, value: Option<Value>) {
         if let Some(value) = value {
-            self.0.insert(name.to_owned(), value.to_string());
+            // Sorted, because configurations are compared as text.
+            let text = hearth_core::json::sorted_text(&value);
+            self.0.insert(name.to_owned(), text);
         }
     }
 

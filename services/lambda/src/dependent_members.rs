@@ -92,9 +92,8 @@ pub(super) fn check_update(
     if let Some(sent) = member(&patch.other_fields, VPC) {
         let had = member(&before.other_fields, VPC).unwrap_or_default();
         let merged = network(merged_network(had, sent));
-        patch
-            .other_fields
-            .insert(VPC.to_owned(), merged.to_string());
+        let text = hearth_core::json::sorted_text(&merged);
+        patch.other_fields.insert(VPC.to_owned(), text);
     }
     let mut after = before.clone();
     patch.apply_to(&mut after);

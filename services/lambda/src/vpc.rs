@@ -42,7 +42,7 @@ pub(crate) async fn resolve(
         && let Ok(Value::Object(mut member)) = hearth_core::json::from_str(text)
     {
         member.insert("VpcId".to_owned(), json!(of_subnets.first()));
-        *text = Value::Object(member).to_string();
+        *text = hearth_core::json::sorted_text(&Value::Object(member));
     }
     Ok(())
 }

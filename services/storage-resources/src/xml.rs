@@ -164,6 +164,9 @@ fn to_element(name: &str, value: &Value) -> Element {
     let Value::Object(members) = value else {
         return Element::leaf(name, &text(value));
     };
+    // The order of the elements must not depend on the order of a template's properties.
+    let mut members: Vec<(&String, &Value)> = members.iter().collect();
+    members.sort_by(|a, b| a.0.cmp(b.0));
     let mut element = Element::leaf(name, "");
     for (name, value) in members {
         let renamed = ITEMS.iter().chain(&NAMES).find(|(known, _)| known == name);

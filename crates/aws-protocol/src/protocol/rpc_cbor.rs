@@ -267,7 +267,7 @@ mod tests {
             Value::Object(members),
             json!({"At": 1_700_000_000, "Value": 2})
         );
-        let json = json!({"Times": [1_700_000_000], "Value": 2, "Count": -2});
+        let json = json!({"Count": -2, "Times": [1_700_000_000], "Value": 2});
         let reply = SerializedOutput {
             json: json.to_string().into(),
             payload: None,

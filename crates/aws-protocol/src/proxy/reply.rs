@@ -570,7 +570,10 @@ mod tests {
             with(HEADERS_MAX).unwrap().head.headers.len(),
             HEADERS_MAX + 1
         );
-        assert_eq!(with(100_000), Err(BAD_HEADERS));
+        // A `HeaderMap` cannot hold this many.
+        assert_eq!(with(50_000), Err(BAD_HEADERS));
+        // These exceed the parser's memory limit before they are counted.
+        assert_eq!(with(100_000), Err(BAD_MEMBERS));
     }
 
     #[test]

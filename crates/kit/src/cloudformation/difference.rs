@@ -158,7 +158,9 @@ fn collect(path: &str, expected: &Value, actual: &Value, found: &mut Vec<Differe
         _ if expected == actual => {}
         (Value::Object(one), Value::Object(other)) => {
             let added = other.keys().filter(|name| !one.contains_key(*name));
-            for name in one.keys().chain(added) {
+            let mut names: Vec<&String> = one.keys().chain(added).collect();
+            names.sort_by_key(|name| (!one.contains_key(*name), *name));
+            for name in names {
                 collect(
                     &format!("{path}/{name}"),
                     &expected[name],

@@ -237,7 +237,8 @@ pub fn text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Null => String::new(),
-        other => other.to_string(),
+        // Sorted, because these texts are hashed and compared.
+        other => hearth_core::json::sorted_text(other),
     }
 }
 

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hearth_core::json::sorted_text;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
@@ -80,7 +81,7 @@ fn loose_digest(value: &Value) -> String {
             scalar => text(scalar).into(),
         }
     }
-    digest(&with_texts(value).to_string())
+    digest(&sorted_text(&with_texts(value)))
 }
 
 /// Whether a property has a value other than `false` or an empty one, at any depth. A nested property
@@ -159,7 +160,7 @@ impl ResourceType {
         stack_tags: &BTreeMap<String, String>,
     ) -> Digests {
         let own = properties.iter();
-        let own = own.map(|(name, value)| (name.clone(), digest(&value.to_string())));
+        let own = own.map(|(name, value)| (name.clone(), digest(&sorted_text(value))));
         let mut digests: Digests = own.collect();
         if !stack_tags.is_empty() && self.has_stack_tags() {
             let own = digests.remove("Tags").unwrap_or_default();
@@ -185,7 +186,7 @@ impl ResourceType {
     /// and `"1"`, are ignored, and a missing property counts as its default.
     fn is_equal(&self, property: &str, old: &Digests, new: &Digests) -> bool {
         let default = self.default(property);
-        let exact = default.map(|value| digest(&value.to_string()));
+        let exact = default.map(|value| digest(&sorted_text(value)));
         let loose = loose_digest(default.unwrap_or(&Value::Bool(false)));
         // Only properties that are immutable or cause a replacement have a loose digest.
         let of = |digests: &Digests| {

@@ -405,7 +405,7 @@ fn in_order(parameters: Option<&Map<String, Value>>) -> Vec<(&String, &Value)> {
     all.sort_by_key(|(name, _)| {
         let add = |hash: u32, unit: u16| hash.wrapping_mul(31).wrapping_add(unit.into());
         let hash = name.encode_utf16().fold(0, add);
-        (hash ^ (hash >> 16)) as usize % buckets
+        ((hash ^ (hash >> 16)) as usize % buckets, *name)
     });
     all
 }

@@ -25,8 +25,9 @@ impl<'a> Value<'a> {
             Json::Null => Self::Missing,
             Json::Bool(is_true) => Self::from_flag(*is_true),
             Json::String(text) => Self::Text(text.as_str().into()),
+            // Sorted, so that equal objects fall into the same group.
             Json::Number(_) | Json::Array(_) | Json::Object(_) => {
-                Self::Text(json.to_string().into())
+                Self::Text(hearth_core::json::sorted_text(json).into())
             }
         }
     }

@@ -269,7 +269,8 @@ pub(super) fn select(request: &Request, tx: &Transaction<'_>) -> Result<String> 
             return Err(invalid("The statement's table or index is not supported."));
         };
         let (mut ranges, is_forward) = statement.ranges(source.keys());
-        let identity = format!("{}{}", input["Statement"], input["Parameters"]);
+        let parameters = hearth_bounded::json::sorted_text(&input["Parameters"]);
+        let identity = format!("{}{parameters}", input["Statement"]);
         let identity = hex::encode(&digest(&SHA256, identity.as_bytes()).as_ref()[..8]);
         let mut rest = input.as_object().cloned().unwrap_or_default();
         if let Some(token) = rest.remove("NextToken").filter(|token| !token.is_null()) {

@@ -6,10 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use hearth_bounded::json::{ARRAY_BYTES, ELEMENT_BYTES, OBJECT_BYTES, STRING_BYTES};
+use hearth_bounded::json::{ARRAY_BYTES, ELEMENT_BYTES, MEMBER_BYTES, OBJECT_BYTES, STRING_BYTES};
 
-/// Bytes of a member in an object or a map, besides its name and its value's content.
-const MEMBER_BYTES: usize = 80;
+/// Bytes of a member in the compact form, besides its name and its value's content.
+const COMPACT_MEMBER_BYTES: usize = 80;
+/// Bytes of a list's element in the compact form, besides its content.
+const COMPACT_ELEMENT_BYTES: usize = 48;
 
 /// Where a JSON value is in a request, on the path from the request's root to its items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,12 +80,12 @@ impl Footprint {
     }
 
     pub(super) fn add_element(&mut self, element: &Self) {
-        self.add(ELEMENT_BYTES, element);
+        self.add(ELEMENT_BYTES, COMPACT_ELEMENT_BYTES, element);
     }
 
-    fn add(&mut self, overhead: usize, child: &Self) {
+    fn add(&mut self, overhead: usize, compact_overhead: usize, child: &Self) {
         self.retained += overhead + child.retained;
-        self.compact += overhead + child.compact;
+        self.compact += compact_overhead + child.compact;
         self.temporary = self.temporary.max(child.temporary);
     }
 
@@ -103,7 +105,8 @@ pub(super) struct ObjectFootprint {
 
 impl ObjectFootprint {
     pub(super) fn add(&mut self, name: String, member: Footprint) {
-        self.sum.add(MEMBER_BYTES + name.len(), &member);
+        let compact = COMPACT_MEMBER_BYTES + name.len();
+        self.sum.add(MEMBER_BYTES + name.len(), compact, &member);
         match &*name {
             "B" | "BOOL" | "BS" | "L" | "M" | "N" | "NS" | "NULL" | "S" | "SS" => {
                 self.is_attribute = true;

@@ -186,7 +186,7 @@ impl DynamoDbRecord {
             };
         Record {
             at: time(self.change.approximate_creation_date_time),
-            key: hash(&text(&self.change.keys)),
+            key: hash(&hearth_core::json::sorted_text(&self.change.keys)),
             sequence: self.change.sequence_number,
             json: if passes { json } else { String::new() },
         }

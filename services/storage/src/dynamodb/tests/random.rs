@@ -315,7 +315,7 @@ fn normalize(input: &Value, mut response: Value) -> Value {
             .iter()
             .map(|item| sort.clone().map(|name| item[name].clone()).collect())
             .collect();
-        items.sort_by_key(Value::to_string);
+        items.sort_by_cached_key(hearth_bounded::json::sorted_text);
         response["Order"] = json!(keys);
     }
     response
