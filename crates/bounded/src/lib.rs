@@ -5,14 +5,17 @@
 //! `tests/tests/untrusted_input.rs` rejects direct calls of the libraries behind them.
 //!
 //! - [`json`] and [`yaml`] parse documents.
+//! - [`json_path`] selects parts of documents.
 //! - [`regex`] and [`wildcard`] match text.
 //! - [`schema`] bounds the work of a JSON Schema validator.
 //! - [`cache`] bounds what a node remembers.
 //! - [`Allowance`] counts the memory or work of an evaluator.
 
 pub mod cache;
+pub mod cursor;
 pub mod java;
 pub mod json;
+pub mod json_path;
 mod json_text;
 pub mod regex;
 pub mod schema;

@@ -1,9 +1,9 @@
 //! Parses references and expressions.
 
-use super::cursor::Cursor;
 use super::parse::Parser;
 use super::syntax::{Expression, OPERATORS, Reference, Step};
 use super::{NAME_MAX, VtlError, deeper};
+use hearth_core::bounded::cursor::Cursor;
 
 impl Parser<'_, '_> {
     /// Parses `$name`, `$!name` or `${name}` with its steps. Other text at `$` is not a reference,

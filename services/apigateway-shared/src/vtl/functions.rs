@@ -7,7 +7,6 @@ use base64::engine::general_purpose::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
-use super::path::Path;
 use super::value::{Heap, Value};
 use super::{VtlError, json};
 
@@ -106,7 +105,7 @@ impl<'a> Input<'a> {
         };
         let path = heap.print(path)?;
         heap.spend(path.len())?;
-        Path::parse(&path)?.find(heap, &document)
+        super::path::find(heap, &path, &document)
     }
 
     /// Returns a parameter. AWS: the function looks in "path, query string, and header value (in

@@ -6,9 +6,9 @@
 
 use indexmap::IndexMap;
 
-use super::cursor::Cursor;
 use super::value::{Heap, Key, List, Value, float, write as write_number};
 use super::{VtlError, deeper};
+use hearth_core::bounded::cursor::Cursor;
 
 /// Reads a document.
 pub(super) fn read(heap: &mut Heap, text: &str) -> Result<Value, VtlError> {

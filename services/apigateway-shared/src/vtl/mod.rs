@@ -11,10 +11,8 @@
 //! AWS runs Apache Velocity with two changes that this module has too. A reference without a value
 //! is the empty string, so `#if($missing)` is true. A loop stops after 1,000 iterations.
 
-mod cursor;
 mod evaluate;
 mod expressions;
-mod filter;
 mod functions;
 mod json;
 mod memory;

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::cursor::{Cursor, is_word_char};
 use super::syntax::{Block, Call, Expression, Macro, Node, Reference};
 use super::{MARKS_MAX, NAME_MAX, TEMPLATE_MAX, VtlError, deeper};
+use hearth_core::bounded::cursor::{Cursor, is_word_char};
 
 /// The directive names before which `\#` is an escape sequence.
 const DIRECTIVES: [&str; 14] = [

@@ -2,47 +2,48 @@
 
 /// The text and the current byte offset.
 #[derive(Clone, Debug)]
-pub(super) struct Cursor<'t> {
+pub struct Cursor<'t> {
     text: &'t str,
     at: usize,
 }
 
 impl<'t> Cursor<'t> {
-    pub(super) fn new(text: &'t str) -> Self {
+    pub fn new(text: &'t str) -> Self {
         Self { text, at: 0 }
     }
 
     /// Returns the current byte offset.
-    pub(super) fn at(&self) -> usize {
+    pub fn at(&self) -> usize {
         self.at
     }
 
     /// Returns the text consumed since byte offset `start`.
-    pub(super) fn since(&self, start: usize) -> &'t str {
+    pub fn since(&self, start: usize) -> &'t str {
         &self.text[start..self.at]
     }
 
-    pub(super) fn rest(&self) -> &'t str {
+    pub fn rest(&self) -> &'t str {
         &self.text[self.at..]
     }
 
-    pub(super) fn peek(&self) -> Option<char> {
+    pub fn peek(&self) -> Option<char> {
         self.rest().chars().next()
     }
 
-    pub(super) fn next(&mut self) -> Option<char> {
+    #[expect(clippy::should_implement_trait, reason = "a cursor is no iterator")]
+    pub fn next(&mut self) -> Option<char> {
         let next = self.peek();
         self.at += next.map_or(0, char::len_utf8);
         next
     }
 
     /// Skips bytes that were already peeked at.
-    pub(super) fn skip(&mut self, bytes: usize) {
+    pub fn skip(&mut self, bytes: usize) {
         self.at += bytes;
     }
 
     /// Consumes the expected text, if it is next.
-    pub(super) fn eat(&mut self, expected: &str) -> bool {
+    pub fn eat(&mut self, expected: &str) -> bool {
         let found = self.rest().starts_with(expected);
         if found {
             self.at += expected.len();
@@ -51,7 +52,7 @@ impl<'t> Cursor<'t> {
     }
 
     /// Consumes a word, if it is next and not the prefix of a longer word.
-    pub(super) fn eat_word(&mut self, word: &str) -> bool {
+    pub fn eat_word(&mut self, word: &str) -> bool {
         let is_word = self
             .rest()
             .strip_prefix(word)
@@ -60,7 +61,7 @@ impl<'t> Cursor<'t> {
     }
 
     /// Consumes and returns the characters that satisfy the predicate.
-    pub(super) fn take(&mut self, belongs: impl Fn(char) -> bool) -> &'t str {
+    pub fn take(&mut self, belongs: impl Fn(char) -> bool) -> &'t str {
         let rest = self.rest();
         let length = rest.find(|c| !belongs(c)).unwrap_or(rest.len());
         self.at += length;
@@ -68,19 +69,19 @@ impl<'t> Cursor<'t> {
     }
 
     /// Advances past the next end delimiter and returns the text before it.
-    pub(super) fn take_until(&mut self, end: &str) -> Option<&'t str> {
+    pub fn take_until(&mut self, end: &str) -> Option<&'t str> {
         let rest = self.rest();
         let length = rest.find(end)?;
         self.at += length + end.len();
         Some(&rest[..length])
     }
 
-    pub(super) fn skip_spaces(&mut self) {
+    pub fn skip_spaces(&mut self) {
         self.take(|c| matches!(c, ' ' | '\t' | '\n' | '\r'));
     }
 
     /// Skips blanks and the line ending, if the rest of the line is blank.
-    pub(super) fn skip_line_end(&mut self) {
+    pub fn skip_line_end(&mut self) {
         let rest = self.rest();
         let after = rest.trim_start_matches([' ', '\t']);
         let end = ["\r\n", "\n", "\r"]
@@ -93,6 +94,6 @@ impl<'t> Cursor<'t> {
 }
 
 /// Whether a character can be in the name of a directive.
-pub(super) fn is_word_char(c: char) -> bool {
+pub fn is_word_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '_' | '@')
 }
