@@ -2,7 +2,8 @@
 //! no leader, but cannot renew their leases. So when a controller becomes leader or regains its
 //! majority, it first extends the leases that have expired or soon will, and only then grants new
 //! ones. A live consumer renews its leases within this grace period. The only cost is that a dead
-//! consumer's messages are redelivered a little later.
+//! consumer's messages are redelivered a little later. A quick election is no outage, or frequent
+//! ones would keep those messages leased for ever.
 
 use std::sync::Arc;
 
@@ -24,6 +25,8 @@ const GRACE_MS: u64 = 15_000;
 /// The longest leader outage that needs no grace period. It is harmless because a live consumer's
 /// lease has at least 20 s left when the outage starts.
 const AWAY_MS: u64 = 5_000;
+/// The time after which a leader has granted the grace period for an outage before its term.
+const SETTLED_MS: u64 = 2_000;
 /// Maximum number of leases that one Raft command extends.
 const BATCH: usize = 1_000;
 
@@ -40,6 +43,13 @@ impl LastLeadership {
     fn goes_on(self, term: u64, now: MonotonicMs) -> bool {
         self.term == term && now.since(self.at) < AWAY_MS
     }
+}
+
+/// Whether a new leader follows a settled one without an outage. `contact` has the times of that
+/// one's first and last message.
+fn is_quick_succession(contact: Option<(MonotonicMs, MonotonicMs)>, now: MonotonicMs) -> bool {
+    contact
+        .is_some_and(|(first, last)| last.since(first) >= SETTLED_MS && now.since(last) < AWAY_MS)
 }
 
 /// Grants the lease grace period for one Raft group of the message log. Clones share the state.
@@ -77,7 +87,10 @@ impl LeaseGrace {
             ));
         }
         let term = leadership.term;
-        if !led.is_some_and(|led| led.goes_on(term, self.now())) {
+        let now = self.now();
+        if !led.is_some_and(|led| led.goes_on(term, now))
+            && !is_quick_succession(self.consensus.last_leader_contact(), now)
+        {
             self.give().await?;
         }
         let at = self.now();
@@ -123,6 +136,19 @@ impl LeaseGrace {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_quick_election_after_a_settled_leader_extends_no_lease() {
+        let contact = |first, last| Some((MonotonicMs(first), MonotonicMs(last)));
+        for (contact, now, is_quick) in [
+            (contact(0, 3_000), 4_000, true),
+            (contact(0, 3_000), 8_000, false),
+            (contact(2_000, 3_000), 4_000, false),
+            (None, 0, false),
+        ] {
+            assert_eq!(is_quick_succession(contact, MonotonicMs(now)), is_quick);
+        }
+    }
 
     #[test]
     fn a_new_term_and_a_long_absence_give_time_to_consumers() {

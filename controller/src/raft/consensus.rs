@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use hearth_core::ids::MonotonicMs;
 use hearth_node::blocking;
 use hearth_node::clock::tick;
 use hearth_proto::internal::v1::raft_peer_server::RaftPeerServer;
@@ -303,6 +304,11 @@ impl<M: Machine> Consensus<M> {
     /// Returns the current term and leader, as far as this node knows.
     pub fn leadership(&self) -> Leadership {
         self.inner.signals.leadership.borrow().clone()
+    }
+
+    /// Returns the times of the first and the last message from the last other node that led.
+    pub(crate) fn last_leader_contact(&self) -> Option<(MonotonicMs, MonotonicMs)> {
+        self.inner.measurements.last_leader_contact()
     }
 
     /// Returns a receiver that is notified when the term or the leader changes.

@@ -34,6 +34,8 @@ struct MeasurementState {
     /// The Raft vote (term and node) of the last leader that sent a message, and the time of that
     /// message.
     last: Option<(Vote, MonotonicMs)>,
+    /// The time of that leader's first message.
+    first: MonotonicMs,
     /// The time before which this node does not ask for votes.
     hold_until: MonotonicMs,
 }
@@ -77,10 +79,18 @@ impl Measurements {
         let mut state = self.state.lock();
         if let Some((_, at)) = state.last.filter(|(vote, _)| *vote == leader) {
             state.gap.add(now.since(at), now);
+        } else {
+            state.first = now;
         }
         state.last = Some((leader, now));
         drop(state);
         self.wakeup.notify_one();
+    }
+
+    /// See [`Consensus::last_leader_contact`](super::Consensus::last_leader_contact).
+    pub(super) fn last_leader_contact(&self) -> Option<(MonotonicMs, MonotonicMs)> {
+        let state = self.state.lock();
+        state.last.map(|(_, at)| (state.first, at))
     }
 
     pub(super) fn measured(&self) -> RecentLatencies {
