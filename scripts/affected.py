@@ -32,6 +32,7 @@ SERVICE_TESTS = {
     "s3events": ["storage/test_object_events.py"],
     "scheduler": ["events/test_targets.py", "sns"],
     "sqs": ["lambda/test_sources.py"],
+    "stepfunctions": ["iam/test_permission_sweep.py"],
     "storage-proxy": ["storage", "accounts", "iam/test_permission_sweep.py"],
     "storage-resources": ["cloudformation"],
     "sts": ["iam"],

@@ -41,7 +41,9 @@ pub(crate) fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
     for file in &args.templates {
         let name = file.display().to_string();
         let text = std::fs::read_to_string(file).with_context(|| format!("reading {name}"))?;
-        let findings = check_template(&text, &args.placeholders)
+        let folder = file.parent().unwrap_or(file);
+        let read = |path: &str| std::fs::read_to_string(folder.join(path));
+        let findings = check_template(&text, &args.placeholders, &read)
             .map_err(|error| anyhow::anyhow!("{name} is not a template: {error}"))?;
         if findings
             .iter()

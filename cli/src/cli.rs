@@ -98,7 +98,7 @@ pub(crate) enum Command {
     /// The link works once, within 15 minutes. Its session has the permissions of this command's
     /// credentials. It lasts 12 hours, or until those credentials expire.
     Console(crate::inspect::console::ConsoleArgs),
-    /// Explain why an invocation failed or was slow.
+    /// Explain why an invocation or a workflow's execution failed or was slow.
     ///
     /// It shows the outcome, advice, where the time went, the function's calls with any missing
     /// permission, retries, the trace and the log. Functions need no set-up for this.
@@ -201,6 +201,9 @@ pub(crate) enum Command {
     /// Hold one sandbox of an OCI runtime for a worker, which starts this process itself.
     #[command(name = "__oci-shim", hide = true)]
     OciShim,
+    /// Evaluate the JSONata of workflows for a gateway, which starts this process itself.
+    #[command(name = hearth_gateway::JSONATA_COMMAND, hide = true)]
+    Jsonata,
     /// Serve the processes that outlive a `hearth exec`, which starts this process itself.
     #[command(name = "__exec-linger", hide = true)]
     ExecLinger { files: PathBuf },

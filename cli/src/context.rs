@@ -358,7 +358,7 @@ fn variables(context: &ClusterContext) -> anyhow::Result<String> {
         ClusterContext::Local(..) | ClusterContext::Imported(..) => format!("http://{gateway}"),
     };
     Ok(format!(
-        "export AWS_ENDPOINT_URL={endpoint}\nexport AWS_DEFAULT_REGION={}\nexport AWS_ACCESS_KEY_ID={}\nexport AWS_SECRET_ACCESS_KEY={}\n",
+        "export AWS_ENDPOINT_URL={endpoint}\nexport AWS_DISABLE_HOST_PREFIX_INJECTION=true\nexport AWS_DEFAULT_REGION={}\nexport AWS_ACCESS_KEY_ID={}\nexport AWS_SECRET_ACCESS_KEY={}\n",
         cluster.region, root.access_key_id, root.secret_access_key
     ))
 }

@@ -54,6 +54,7 @@ fn main() -> ExitCode {
         // which a multithreaded process may not do.
         Command::Spawner => return hearth_worker::sandbox::native::spawner::main(),
         Command::OciShim => return hearth_worker::sandbox::oci::shim::main(),
+        Command::Jsonata => return hearth_gateway::serve_jsonata(),
         Command::ExecLinger { files } => return exec::linger(&files),
         command => command,
     };
@@ -147,7 +148,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Usage(args) => usage::run(args).await,
         Command::KubernetesSecrets(args) => kubernetes::run(args).await,
         Command::UpStorage => up::serve_storage().await,
-        Command::Spawner | Command::OciShim | Command::ExecLinger { .. } => {
+        Command::Spawner | Command::OciShim | Command::Jsonata | Command::ExecLinger { .. } => {
             unreachable!("handled before the async runtime exists")
         }
     };

@@ -34,6 +34,12 @@ impl<'a> QuotaService<'a> {
         if kind.starts_with("lambda/durable") {
             return Self("lambda/durable");
         }
+        // The same holds for the executions of workflows.
+        if let Some(name) = kind.strip_prefix("states/")
+            && !["activity", "alias", "revision", "state-machine", "version"].contains(&name)
+        {
+            return Self("states/executions");
+        }
         Self(kind.split_once('/').map_or(kind, |(service, _)| service))
     }
 

@@ -3,9 +3,11 @@
 
 use bytes::Bytes;
 use hearth_aws_client::{Body, Service};
-use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
+use hearth_aws_protocol::ApiError;
+use hearth_aws_protocol::sigv4::{self, CONTENT_SHA256, digest};
 use hearth_cloudtrail::ApiCall;
-use hearth_kit::{CallError, Context, ServiceCall};
+use hearth_kit::{CallError, Context, Identity, ServiceCall};
+use hearth_node::credentials::{Session, SessionOwner};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderValue, Request, Response};
@@ -20,6 +22,8 @@ use crate::{buckets, proxy};
 /// The response size limit, in bytes. It leaves ample room for a CloudFormation template, which has
 /// up to 1 MB.
 const RESPONSE_MAX_BYTES: usize = 32 << 20;
+/// The lifetime of the credentials with which a service signs one request as a role.
+const SIGNING_SESSION_MS: u64 = 60_000;
 
 /// Calls an operation of an external service, with the permissions of the caller.
 pub(crate) async fn call_external(
@@ -91,6 +95,61 @@ pub(crate) async fn send(
         app.record_call(&call, &cx.request.id, status);
     }
     response
+}
+
+/// Signs a request with a session of the context's role that expires with the request.
+pub(crate) fn sign(
+    app: &App,
+    cx: &Context,
+    service: &str,
+    request: &mut Request<Bytes>,
+) -> Result<(), ApiError> {
+    let failed = || ApiError::internal_failure("The request cannot be signed.");
+    let Identity::Role {
+        name,
+        id,
+        session,
+        policies: None,
+        ..
+    } = cx.caller.identity.clone()
+    else {
+        return Err(failed());
+    };
+    let owner = SessionOwner::Role {
+        name,
+        id,
+        session,
+        policy: None,
+        arns: Vec::new(),
+        attributes: Value::Null,
+    };
+    let (now_ms, vault, random) = (
+        cx.platform.unix_ms(),
+        &app.iam.vaults.sessions,
+        &app.node_env.random,
+    );
+    let issued = Session::issue(
+        cx.account().to_string(),
+        owner,
+        None,
+        now_ms,
+        now_ms + SIGNING_SESSION_MS,
+        vault,
+        random,
+    );
+    let issued = issued.ok_or_else(failed)?;
+    let signer = sigv4::Signer {
+        access_key_id: &issued.access_key_id,
+        secret: &sigv4::SecretKey::new(&*issued.secret),
+        session_token: Some(&issued.token),
+        region: &cx.region,
+        service,
+    };
+    let (mut parts, body) = std::mem::take(request).into_parts();
+    sigv4::sign(&mut parts, &body, signer, cx.now().0)
+        .map_err(|error| failed().with_source(error))?;
+    *request = Request::from_parts(parts, body);
+    Ok(())
 }
 
 /// Starts the CloudTrail event of a request that changes a resource.

@@ -9,13 +9,16 @@
 mod account_deletion;
 mod app;
 mod auth;
+mod blobs;
 mod calls;
+mod compute;
 mod development;
 mod dns;
 mod endpoint;
 mod grpc;
 mod http;
 mod iam;
+mod jsonata;
 mod proxy_host;
 
 mod options;
@@ -42,6 +45,7 @@ pub use hearth_cloudformation::compatibility::{Finding, Verdict};
 use hearth_core::ids::{AccountId, NodeId};
 use hearth_iam::Vaults;
 use hearth_kit::consumer::ConsumerMetrics;
+use hearth_kit::durable::jobs::JobDrain;
 use hearth_kit::{Directory, Mirror, NodeComponents};
 pub use hearth_lambda::ProfilesError;
 pub use hearth_lambda::describe_archive;
@@ -62,7 +66,9 @@ use hearth_node::shutdown::Shutdown;
 use hearth_node::tls::{NodeRole, Tls, TlsError};
 use hearth_organizations::ManagementAccount;
 use hearth_routing::{BlobClient, Dialer, DrainHandle, Routing, RoutingConfig};
+pub use hearth_stepfunctions::task_request_id;
 use hearth_storage_proxy::{self as proxy, buckets};
+pub use jsonata::{JSONATA_COMMAND, serve_jsonata};
 pub use services::{check_placeholders, check_template};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -240,11 +246,12 @@ pub async fn start(mut options: Options, node_env: NodeEnv) -> Result<Gateway, S
     let (serving, served) = (CancellationToken::new(), CancellationToken::new());
     let worked = app.lambda.events.run(&serving, &shutdown);
     let ending = services::flush_usage(Arc::clone(&app));
+    let handing_over = services::hand_over_jobs(Arc::clone(&app), serving.clone());
     let server = http::server::run(app, grpc, ports.listeners, serving.clone());
     let done = served.clone().drop_guard();
     shutdown.spawn("http", async move {
         let _done = done;
-        server.await;
+        tokio::join!(server, handing_over);
         ending.await;
     });
     info!(%addr, %admin_addr, node = options.node_id, "the gateway listens");
@@ -389,8 +396,14 @@ fn parts(options: &Options, metrics: &hearth_node::metrics::Metrics) -> NodeComp
         "gateway_consumer_outcomes",
         "Outcomes of messages by consumer",
     );
+    let processes = jsonata::JsonataProcesses::default();
+    let runner =
+        hearth_stepfunctions::JsonataRunner(Box::new(move |request| processes.evaluate(request)));
     let parts = NodeComponents::default()
+        .with(Arc::new(runner))
         .with(Arc::new(ConsumerMetrics::new(outcomes)))
+        .with(Arc::new(JobDrain::default()))
+        .with(Arc::new(compute::ComputePool::default()))
         .with(Arc::new(web::OutboundClient::new(options)))
         .with(Arc::new(proxy::lookup::DescriptionCache::default()));
     match hearth_ecr::ImageRegistry::new(&options.registries) {

@@ -18,6 +18,7 @@ use hearth_core::policy::Request;
 use hearth_core::store::{Conflict, DocumentQuery, Page, Transaction};
 use hearth_kit::authority::{self, AccessRequest};
 use hearth_kit::cloudformation::ResourceTypes;
+use hearth_kit::durable::EncryptedBlob;
 use hearth_kit::messages::Messages;
 use hearth_kit::{
     AccessQuery, CallError, Caller, Context, Identity, InputMembers, Invocation as Invoking,
@@ -32,12 +33,13 @@ use serde_json::{Map, Value};
 use tracing::{Instrument as _, debug_span};
 
 use crate::app::App;
+use crate::compute::ComputePool;
 use crate::endpoint::PublicEndpoint;
 use crate::http::failures;
 use crate::proxy::RequiredPermission;
 use crate::services::check_started;
 use crate::web::OutboundClient;
-use crate::{calls, proxy};
+use crate::{blobs, calls, proxy};
 
 /// Returns the context in which handlers serve a caller's request.
 pub(crate) fn context(app: &Arc<App>, caller: &Caller, request_info: RequestInfo) -> Context {
@@ -269,6 +271,21 @@ impl Platform for App {
         }
     }
 
+    async fn write_blob(&self, account: &AccountId, content: Vec<u8>) -> Result<EncryptedBlob> {
+        blobs::write(self, account, content).await
+    }
+
+    async fn read_blob(&self, blob: &EncryptedBlob) -> Result<Vec<u8>> {
+        blobs::read(self, blob).await
+    }
+
+    async fn compute(&self, account: &AccountId, work: Box<dyn FnOnce() + Send>) {
+        let pool = self.parts.get::<ComputePool>();
+        pool.expect("a gateway is built with it")
+            .run(account, work)
+            .await;
+    }
+
     fn mirror(&self) -> &Mirror {
         &self.services.mirror
     }
@@ -481,6 +498,15 @@ impl Platform for App {
         request: http::Request<Bytes>,
     ) -> std::result::Result<http::Response<Bytes>, CallError> {
         OutboundClient::from_app(self).relay(gateway, request).await
+    }
+
+    fn sign(
+        &self,
+        cx: &Context,
+        service: &str,
+        request: &mut http::Request<Bytes>,
+    ) -> std::result::Result<(), ApiError> {
+        calls::sign(self, cx, service, request)
     }
 
     fn signer(

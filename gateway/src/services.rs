@@ -12,6 +12,7 @@ use hearth_aws_protocol::{ApiError, sigv4};
 use hearth_core::Backoff;
 use hearth_core::ids::AccountId;
 use hearth_kit::cloudformation::ResourceTypes;
+use hearth_kit::durable::jobs::JobDrain;
 use hearth_kit::{
     BackgroundTaskFn, Caller, Mirror, NodeComponents, RequestInfo, Service, deliveries, timers,
 };
@@ -20,6 +21,7 @@ use hearth_traces::Exporter;
 use http::Method;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
+use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::app::App;
@@ -32,6 +34,8 @@ const KEEP_UP_EVERY: Duration = Duration::from_mins(5);
 const KEEP_UP_MAX: Duration = Duration::from_hours(1);
 /// The time that a gateway takes at most to store its audit events before it exits.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+/// The interval at which a gateway that shuts down checks whether its jobs have ended.
+const HAND_OVER_CHECK: Duration = Duration::from_millis(50);
 /// The maximum number of accounts whose scheduled work runs concurrently.
 const ACCOUNTS_AT_A_TIME: usize = 8;
 
@@ -93,6 +97,7 @@ impl ServiceRegistry {
             hearth_sns::service(),
             hearth_sqs::service(),
             hearth_ssm::service(),
+            hearth_stepfunctions::service(),
             hearth_sts::service(),
             hearth_xray::service(),
         ];
@@ -345,6 +350,30 @@ pub(crate) fn check_started(app: &App) -> Result<(), ApiError> {
     }
 }
 
+/// Once `serving` is cancelled, leases no more jobs and waits for the calls of workflows, at most for
+/// the shutdown timeout. A task whose call is cut off fails.
+pub(crate) async fn hand_over_jobs(app: Arc<App>, serving: CancellationToken) {
+    serving.cancelled().await;
+    let drain = app
+        .parts
+        .get::<JobDrain>()
+        .expect("a gateway is built with it");
+    drain.start();
+    let waiting = async {
+        while !drain.is_complete() {
+            tokio::time::sleep(HAND_OVER_CHECK).await;
+        }
+    };
+    if tokio::time::timeout(app.options.shutdown_timeout.0, waiting)
+        .await
+        .is_err()
+    {
+        warn!("tasks of workflows did not end within the shutdown timeout");
+    }
+    // The jobs that have just ended return to the message log.
+    tokio::time::sleep(HAND_OVER_CHECK).await;
+}
+
 /// Stores the billing usage, audit events and uses of keys that are still buffered at this gateway.
 pub(crate) async fn flush_usage(app: Arc<App>) {
     let owner = Caller::anonymous(app.auth.root().clone());
@@ -439,13 +468,15 @@ async fn keep_up_account(app: &Arc<App>, account: AccountId) {
     }
 }
 
-/// Returns what Hearth would reject, ignore or run differently in a template.
+/// Returns what Hearth would reject, ignore or run differently in a template. `read` returns a file that the
+/// template names.
 ///
 /// # Errors
 /// The message for a text that is not a template, or for an invalid entry of `placeholders`.
 pub fn check_template(
     text: &str,
     placeholders: &[String],
+    read: &dyn Fn(&str) -> std::io::Result<String>,
 ) -> Result<Vec<hearth_cloudformation::compatibility::Finding>, String> {
     // Besides the registry: servers behind the gateway, other names of its services, and actions
     // that generated roles have although their functions do not depend on them.
@@ -459,7 +490,26 @@ pub fn check_template(
                 .any(|one| [one.model.name, one.namespace()].contains(&name))
     };
     let types = registry.resource_types.with_placeholders(placeholders)?;
-    hearth_cloudformation::compatibility::check(text, &types, &has_service)
+    let find = |service: &str, name: &str| {
+        let models = registry.models.iter();
+        let mut models = models.filter(|model| [model.client, model.name].contains(&service));
+        models.find_map(|model| model.operation(name))
+    };
+    let missing_integrations = |properties: &serde_json::Value| {
+        let path = properties["DefinitionUri"]
+            .as_str()
+            .filter(|path| !path.starts_with("s3://"));
+        match path.map(read).transpose() {
+            Ok(file) => hearth_stepfunctions::missing_integrations(
+                &format!("{properties} {}", file.unwrap_or_default()),
+                &find,
+            ),
+            Err(error) => vec![format!(
+                "The integrations of its DefinitionUri were not checked: {error}"
+            )],
+        }
+    };
+    hearth_cloudformation::compatibility::check(text, &types, &has_service, &missing_integrations)
 }
 
 /// Checks the entries of the option `placeholders`.

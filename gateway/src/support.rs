@@ -77,6 +77,7 @@ impl SourceSupport for OfGateway {
             id: app.node_env.random.uuid(),
             origin: format!("http://{}", app.address()),
             on_behalf_of: None,
+            nesting: 0,
             trace_id: trace_id.to_owned(),
         };
         Some(platform::context(

@@ -96,7 +96,7 @@ def each(name, build):
 
 def shared_template():
     """Two of each resource that the cases refer to and do not change."""
-    services = ("lambda", "events", "apigateway", "scheduler", "pipes", "logs", "firehose", "sns")
+    services = ("lambda", "events", "apigateway", "scheduler", "pipes", "logs", "firehose", "sns", "states")
     role = resource(
         "IAM::Role",
         AssumeRolePolicyDocument=trust(*services),
@@ -136,6 +136,10 @@ TEXTS, NAMES, ON = ("one", "two"), (unique("one"), unique("two")), (True, False)
 PARENT = "names the parent, and a change replaces the resource as a new logical id does"
 INPUT = "directs a call, and is no state that the service reports"
 MISSING = "the service does not have the feature"
+
+
+def workflow(result):
+    return json.dumps({"StartAt": "A", "States": {"A": {"Type": "Pass", "Result": result, "End": True}}})
 
 
 def uri(arn):
@@ -1938,6 +1942,43 @@ PARTS = [
         skipped={PARENT: "Queue"},
     ),
     Case(
+        "StepFunctions::Activity",
+        {"Name": unique("activity")},
+        lambda api, id, _: (
+            api("stepfunctions").describe_activity(activityArn=id),
+            api("stepfunctions").list_tags_for_resource(resourceArn=id),
+        ),
+        {"Name": NAMES, "Tags": TAGS},
+        skipped={
+            "replaces the activity, which needs a new name; test_workflows.py has keys": "EncryptionConfiguration"
+        },
+    ),
+    Case(
+        "StepFunctions::StateMachine",
+        {"RoleArn": shared("Role1"), "DefinitionString": workflow("${Word}")},
+        lambda api, id, _: (
+            {**api("stepfunctions").describe_state_machine(stateMachineArn=id), "revisionId": None},
+            api("stepfunctions").list_tags_for_resource(resourceArn=id),
+        ),
+        {
+            "DefinitionString": (workflow("other"),),
+            "DefinitionSubstitutions": tuple({"Word": text} for text in TEXTS),
+            "EncryptionConfiguration": each(
+                "Key",
+                lambda key: {"Type": "CUSTOMER_MANAGED_KMS_KEY", "KmsKeyId": key, "KmsDataKeyReusePeriodSeconds": 60},
+            ),
+            "LoggingConfiguration": each(
+                "Logs", lambda arn: {"Level": "ALL", "Destinations": [{"CloudWatchLogsLogGroup": {"LogGroupArn": arn}}]}
+            ),
+            "RoleArn": (shared("Role2"),),
+            "StateMachineName": NAMES,
+            "StateMachineType": ("EXPRESS",),
+            "Tags": TAGS,
+            "TracingConfiguration": ({"Enabled": True},),
+        },
+        skipped={"excludes DefinitionString; test_workflows.py has them": "Definition DefinitionS3Location"},
+    ),
+    Case(
         "Scheduler::ScheduleGroup",
         {},
         lambda api, id, _: (
@@ -1965,5 +2006,7 @@ WITHOUT_CASE = {
         CloudFormation::WaitConditionHandle""",
     "an account has only one, which the stacks of this test would share": "ApiGateway::Account",
     "a second version needs new code; test_stack_safety.py has versions": "Lambda::Version",
+    "a second version needs a new revision; test_workflows.py has versions and aliases": """
+        StepFunctions::StateMachineAlias StepFunctions::StateMachineVersion""",
     "each change runs a rotation by a function; test_secrets.py has rotations": "SecretsManager::RotationSchedule",
 }

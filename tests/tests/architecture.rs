@@ -50,6 +50,7 @@ mod architecture {
     /// - services that write trace segments;
     /// - the proxy for storage servers, which streams bodies within the gateway's limits;
     /// - the two versions of API Gateway;
+    /// - Step Functions, whose HTTP tasks use the connections of EventBridge;
     /// - Pipes, which uses Lambda's event sources and the targets of event buses.
     const MAY_ALSO: &[(&str, &str)] = &[
         ("services/apigateway", "apigateway-shared records traces"),
@@ -76,6 +77,7 @@ mod architecture {
             "services/storage-proxy",
             "aws-client kms node routing s3events",
         ),
+        ("services/stepfunctions", "events"),
         ("services/sts", "iam node"),
         ("services/xray", "logs records traces"),
     ];

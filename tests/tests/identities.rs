@@ -18,6 +18,8 @@ mod identities {
                 "services/cloudformation/src/work.rs",
                 // The transform is installed in the platform's own account.
                 "services/cloudformation/src/serverless.rs",
+                // A task runs as the role of its `Credentials`, after STS has allowed that.
+                "services/stepfunctions/src/integrations/mod.rs",
             ],
         ),
         // Untyped calls are allowed only in CloudFormation resource types, which forward a

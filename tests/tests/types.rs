@@ -9,6 +9,7 @@ mod types {
 
     /// The structs that may exceed the limit, each with the reason.
     const LARGER: &[(&str, &str)] = &[
+        ("ExecutionRecord", "a stored document"),
         ("Function", "a stored document"),
         (
             "FunctionConfig",

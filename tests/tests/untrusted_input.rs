@@ -79,7 +79,7 @@ mod untrusted_input {
             "the response of a worker",
         ),
         ("crates/kit/src/secret_members.rs", "a stored document"),
-        ("services/lambda/src/durable/store.rs", "a stored history"),
+        ("crates/kit/src/durable/content.rs", "a stored history"),
     ];
 
     fn find_calls(root: &Path, path: &Path, found: &mut Vec<String>) {

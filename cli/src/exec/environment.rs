@@ -49,12 +49,15 @@ pub(super) fn configure(command: &mut Command, target: &Target, dir: &Path) -> a
         Some(url) => command.env("AWS_ENDPOINT_URL", url.to_string()),
         None => command.env_remove("AWS_ENDPOINT_URL"),
     };
-    // Live Tail puts `stream-` in front of the host, which gives a name outside the endpoint's domain.
-    let logs = format!(
-        "https://logs.{}.amazonaws.com",
-        target.connection.info.region
-    );
-    command.env("AWS_ENDPOINT_URL_CLOUDWATCH_LOGS", logs);
+    // Live Tail puts `stream-` in front of the host, and Step Functions `sync-`. That gives a name
+    // outside the endpoint's domain.
+    for (name, label) in [("CLOUDWATCH_LOGS", "logs"), ("SFN", "states")] {
+        let url = format!(
+            "https://{label}.{}.amazonaws.com",
+            target.connection.info.region
+        );
+        command.env(format!("AWS_ENDPOINT_URL_{name}"), url);
+    }
     match &target.data_dir {
         Some(dir) => command.env("HEARTH_DATA_DIR", dir),
         None => command.env("HEARTH_ENDPOINT", target.url.to_string()),

@@ -23,7 +23,7 @@ pub(super) fn has_code(error: &anyhow::Error, code: &str) -> bool {
     response.is_some_and(|response| response.code.ends_with(code))
 }
 
-fn parse<T: DeserializeOwned>(status: StatusCode, body: &str) -> anyhow::Result<T> {
+pub(super) fn parse<T: DeserializeOwned>(status: StatusCode, body: &str) -> anyhow::Result<T> {
     if status.is_success() {
         return Ok(serde_json::from_str(body)?);
     }

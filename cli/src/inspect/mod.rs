@@ -7,6 +7,7 @@ mod explanation;
 mod text;
 pub(crate) mod top;
 pub(crate) mod why;
+mod workflow;
 
 use anyhow::Context as _;
 

@@ -1,4 +1,5 @@
-//! `hearth why`: finds the record of an invocation. `explanation` prints it.
+//! `hearth why`: finds the record of an invocation. `explanation` prints it, and `workflow` prints an
+//! execution.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::api::{self, Invocation};
 use super::text::{Screen, is_control};
-use super::{ConnectionArgs, explanation};
+use super::{ConnectionArgs, explanation, workflow};
 use crate::aws_client::AwsClient;
 use crate::show;
 
@@ -22,6 +23,7 @@ Examples:
   hearth why 8f5e2c1a-7d3b-4e0f-9a64-1c2b3d4e5f60   one invocation
   hearth why --function checkout                    the latest failure of a function
   hearth why                                        the latest failure of any function
+  hearth why arn:aws:states:...:execution:M:NAME    an execution of a workflow
   hearth why --json | jq .Invocation.Phases         for scripts
 
 A request id is in a response's header x-amzn-RequestId, in the log's START and REPORT lines, and in
@@ -33,7 +35,7 @@ value `all` or `failures`.";
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct WhyArgs {
-    /// Request id of the invocation. [default: the latest failure]
+    /// Request id of the invocation, or ARN of a workflow's execution. [default: the latest failure]
     request_id: Option<String>,
     /// Explain the latest failure of this function.
     #[arg(long, short, value_name = "NAME", conflicts_with = "request_id")]
@@ -51,25 +53,46 @@ pub(crate) struct WhyArgs {
     connection: ConnectionArgs,
 }
 
-pub(crate) async fn run(args: WhyArgs) -> anyhow::Result<()> {
+pub(crate) async fn run(mut args: WhyArgs) -> anyhow::Result<()> {
     let client = args.connection.connect().await?;
+    let mut screen = Screen::for_stdout();
+    if let Some(arn) = args.request_id.take_if(|id| id.starts_with("arn:")) {
+        let execution = workflow::read(&client, &arn).await?;
+        if args.json {
+            return Ok(show(std::io::stdout(), &escaped_json(&execution))?);
+        }
+        args.request_id = workflow::render(&mut screen, &execution);
+        show(std::io::stdout(), &std::mem::take(&mut screen.text))?;
+        if args.request_id.is_some()
+            && let Some(response) = find_soon(&client, &args).await?
+        {
+            screen.line([]);
+            explanation::render(&mut screen, &serde_json::from_value(response)?, args.lines);
+        }
+        return Ok(show(std::io::stdout(), &screen.text)?);
+    }
+    let response = find_soon(&client, &args)
+        .await?
+        .with_context(|| not_found(&args))?;
+    if args.json {
+        screen.text = escaped_json(&response);
+    } else {
+        explanation::render(&mut screen, &serde_json::from_value(response)?, args.lines);
+    }
+    Ok(show(std::io::stdout(), &screen.text)?)
+}
+
+/// Waits a little for a record that is not there yet.
+async fn find_soon(client: &AwsClient, args: &WhyArgs) -> anyhow::Result<Option<Value>> {
     let clock = &client.node_env.clock;
     let deadline_ms = clock.monotonic_ms() + WAIT_MS;
-    let response = loop {
-        let found = find(&client, &args).await?;
+    loop {
+        let found = find(client, args).await?;
         if found.is_some() || clock.monotonic_ms() >= deadline_ms {
-            break found.with_context(|| not_found(&args))?;
+            return Ok(found);
         }
         tokio::time::sleep(PAUSE).await;
-    };
-    let text = if args.json {
-        escaped_json(&response)
-    } else {
-        let mut screen = Screen::for_stdout();
-        explanation::render(&mut screen, &serde_json::from_value(response)?, args.lines);
-        screen.text
-    };
-    Ok(show(std::io::stdout(), &text)?)
+    }
 }
 
 async fn find(client: &AwsClient, args: &WhyArgs) -> anyhow::Result<Option<Value>> {

@@ -84,7 +84,8 @@ pub(super) fn next_steps(announcement: &ReadinessReporter<'_>) -> String {
          export AWS_ENDPOINT_URL={endpoint}\n  \
          {bundle}export AWS_ACCESS_KEY_ID={}\n  \
          export AWS_SECRET_ACCESS_KEY={}\n  \
-         export AWS_DEFAULT_REGION={}\n\n\
+         export AWS_DEFAULT_REGION={}\n  \
+         export AWS_DISABLE_HOST_PREFIX_INJECTION=true\n\n\
          Then try:\n\n  \
          aws --endpoint-url {endpoint} lambda list-functions\n  \
          hearth exec -- sam deploy --guided   # any tool or test suite, with AWS's host names and HTTPS\n",

@@ -31,6 +31,9 @@ const PROGRESS_KINDS: [&str; 4] = [
     "cloudformation/signal",
     "kit/made",
 ];
+/// Kinds of documents that each step of a running workflow changes. Such a step may exceed the size
+/// quota too, because only its end frees the workflow's bytes.
+const STEP_KINDS: [&str; 2] = ["states/execution", "states/map-run"];
 
 impl Operations {
     /// Rejects a command that would exceed a share of the state.
@@ -141,13 +144,14 @@ fn growth_of_documents<'a>(
     let writes = transaction.writes.iter();
     let writes: BTreeMap<_, _> = writes.map(|write| (&write.key, &write.content)).collect();
     let mut added: BTreeMap<QuotaService<'a>, i64> = BTreeMap::new();
-    let (mut changes_existing, mut is_progress) = (false, true);
+    let (mut changes_existing, mut is_progress, mut is_step) = (false, true, false);
     for (key, new) in writes {
         let size = |content| DocumentSizes::document_bytes(&key.name, content).cast_signed();
         let old = documents.get(account, key).map(|old| &old.content);
         *added.entry(QuotaService::from_kind(&key.kind)).or_default() +=
             new.as_ref().map_or(0, size) - old.map_or(0, size);
         changes_existing |= old.is_some();
+        is_step |= old.is_some() && STEP_KINDS.contains(&key.kind.as_str());
         is_progress &= PROGRESS_KINDS.contains(&key.kind.as_str());
     }
     let total: i64 = added.values().sum();
@@ -156,7 +160,7 @@ fn growth_of_documents<'a>(
         account,
         service,
         bytes: bytes.unsigned_abs(),
-        may_overdraw: is_progress || (changes_existing && total <= SMALL_CHANGE_BYTES),
+        may_overdraw: is_progress || is_step || (changes_existing && total <= SMALL_CHANGE_BYTES),
     };
     added.into_iter().map(growth).collect()
 }
@@ -282,6 +286,16 @@ mod tests {
             );
         }
         assert_eq!(submit(&mut machine, &stack("new", Some(400))), Ok(()));
+    }
+
+    #[test]
+    fn a_share_full_of_executions_accepts_their_steps_and_new_state_machines() {
+        let mut machine = ReplicatedState::default();
+        let execution = |name: &str| write(&account(), "states/execution", name, Some(5_000));
+        fill(&mut machine, &account(), "states/execution");
+        assert!(submit(&mut machine, &execution("new")).is_err());
+        assert_eq!(submit(&mut machine, &execution("0")), Ok(()));
+        assert!(fill(&mut machine, &account(), "states/revision") > POOL / 10);
     }
 
     #[test]

@@ -71,6 +71,9 @@ pub(crate) fn translated(java: &str) -> (String, Option<&'static str>) {
         "(?!^[0-9]+$)([a-zA-Z0-9-_]+)" | r"((?!^\d+$)^[0-9a-zA-Z-_]+$)" => {
             (NOT_NUMERIC.to_owned(), None)
         }
+        r"^(?=.*[a-zA-Z_\-\.])[a-zA-Z0-9_\-\.]+$" => {
+            (r"[0-9]*[a-zA-Z_\-.][a-zA-Z0-9_\-.]*".to_owned(), None)
+        }
         "^[a-z0-9]([a-z0-9]|-(?!-)){1,61}[a-z0-9]$" => {
             ("[a-z0-9][a-z0-9-]{1,61}[a-z0-9]".to_owned(), Some(".*--.*"))
         }

@@ -33,8 +33,8 @@ pub const USER_POOL_PATH: &str = "/_aws/cognito-idp/";
 /// The labels that name Hearth's services in AWS's host names, separated by spaces.
 const SERVICE_LABELS: &str = "apigateway auth ce cloudcontrolapi cloudformation cognito-idp \
     control-kinesis data-kinesis ddb dynamodb ec2 ecr events execute-api firehose iam kinesis kms \
-    lambda lambda-url logs monitoring pipes queue s3 scheduler secretsmanager sns sqs ssm \
-    stream-logs streaming-logs sts tagging xray";
+    lambda lambda-url logs monitoring pipes queue s3 scheduler secretsmanager sns sqs ssm states \
+    stream-logs streaming-logs sts sync-states tagging xray";
 
 /// Whether a host name is `domain` itself or a name below it. Both are in lower case.
 pub fn is_under(host: &str, domain: &str) -> bool {
@@ -444,7 +444,12 @@ mod tests {
             ("streams.dynamodb.eu-west-1.api.aws", Some("dynamodb"), true),
             ("a.lambda-url.us-east-1.on.aws", Some("lambda-url"), true),
             ("a.auth.us-east-1.amazoncognito.com", Some("auth"), true),
-            ("s3.states.us-east-1.amazonaws.com", Some("states"), false),
+            (
+                "sync-states.us-east-1.amazonaws.com",
+                Some("sync-states"),
+                true,
+            ),
+            ("s3.athena.us-east-1.amazonaws.com", Some("athena"), false),
             ("db.x1.us-east-1.rds.amazonaws.com", Some("rds"), false),
             ("amazonaws.com", Some(""), false),
             ("sqs.notamazonaws.com", None, false),

@@ -84,6 +84,8 @@ impl CapacityProvider {
             }
             merged.extend(sent);
             merged.entry(MODE).or_insert_with(|| AUTO.into());
+            // Fields are compared as text.
+            merged.sort_keys();
             members.put(SCALING, Some(merged));
         }
         check(&members)?;

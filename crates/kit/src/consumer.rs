@@ -294,6 +294,11 @@ pub trait Consumer: Sync {
         &target.key.kind
     }
 
+    /// Whether no further messages should be leased.
+    fn is_paused(&self, _cx: &Context) -> bool {
+        false
+    }
+
     /// Runs one attempt. `cx` is a context of the target's account.
     async fn handle(&self, cx: &Context, leased: &QueueLease) -> DeliveryOutcome;
 }
@@ -387,7 +392,7 @@ fn lease_request(
 
 /// Leases the next messages. There may be none.
 async fn lease(cx: &Context, consumer: &dyn Consumer, request: LeaseRequest) -> Vec<QueueLease> {
-    if request.count == 0 {
+    if request.count == 0 || consumer.is_paused(cx) {
         cx.platform.wait(SHORT_WAIT).await;
         return Vec::new();
     }

@@ -34,6 +34,8 @@ pub struct RequestInfo {
     pub trace_id: String,
     /// The ARN of the resource for which a service has assumed the caller's role.
     pub on_behalf_of: Option<String>,
+    /// The number of workflows on this thread's stack that wait for the request.
+    pub nesting: u8,
 }
 
 /// The context that a handler gets with each request: the caller, its permissions, and access to
@@ -146,6 +148,22 @@ impl Context {
         bytes[6] = (bytes[6] & 0x0f) | 0x40;
         bytes[8] = (bytes[8] & 0x3f) | 0x80;
         crate::uuid::from_hex(&hex::encode(bytes))
+    }
+
+    /// Returns the result of a computation that may hold its thread for a second.
+    ///
+    /// # Errors
+    /// The computation panicked, or the node is shutting down.
+    pub async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let (sender, result) = futures::channel::oneshot::channel();
+        // Harmless: sending fails only if the caller no longer waits.
+        let work = Box::new(move || drop(sender.send(work())));
+        self.platform.compute(self.account(), work).await;
+        let failed = |error| Error::internal_failure("A computation failed.").with_source(error);
+        result.await.map_err(failed)
     }
 
     /// Reads one document.

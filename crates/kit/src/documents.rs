@@ -126,6 +126,16 @@ impl TransactionBuilder {
         );
     }
 
+    /// Adds the precondition that a document has a revision, or with `None` that it does not exist.
+    pub fn require_revision<T: DocumentType>(&mut self, name: &str, revision: Option<u64>) {
+        let key = Key::new(T::KIND, name);
+        let check = match revision {
+            Some(revision) => TransactionCheck::Revision(key, revision),
+            None => TransactionCheck::Absent(key),
+        };
+        self.check(check, None);
+    }
+
     /// Adds the precondition that fewer than `max` documents have a name that starts with `prefix`.
     pub fn require_fewer_than<T: DocumentType>(
         &mut self,

@@ -20,6 +20,7 @@
 //! - [`Context::deliver`]: deliveries that survive the loss of any machine.
 //! - [`consumer`]: the loop that processes the message log, and the outcomes of messages.
 //! - [`timers`]: delayed messages that are rebuilt from their documents.
+//! - [`durable`]: executions with a journal, and their jobs.
 //! - [`messages`]: the message log, for services that store messages themselves.
 //! - [`Context::count`]: CloudWatch metrics.
 //! - [`HttpFrontend`]: URLs that a service serves itself, such as those of APIs.
@@ -43,10 +44,12 @@ mod counters;
 pub mod deliveries;
 mod directory;
 mod documents;
+pub mod durable;
 mod failure;
 mod frontend;
 mod journal;
 mod keys;
+mod locks;
 mod memory;
 mod memory_log;
 pub mod messages;
@@ -89,6 +92,7 @@ pub use frontend::{FrontendFuture, HttpFrontend, RawRequestHead, Signer, Streame
 pub use hearth_aws_protocol::wire::{InputMembers, SerializedOutput};
 pub use hearth_aws_protocol::{ApiError as Error, ErrorCode};
 pub use keys::KeyUse;
+pub use locks::{KeyedGuard, KeyedLocks};
 pub use memory::{InMemoryPlatform, run};
 pub use mirror::{Mirror, Update, VersionMarker, WatchedDocument, WatchedKind};
 pub use permissions::{AccessQuery, PermissionEvaluator, Permissions};

@@ -15,16 +15,18 @@ use hearth_aws_protocol::model::{Model, Operation};
 use hearth_core::Arn;
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::iam::IamEntity;
-use hearth_core::ids::AccountId;
-use hearth_core::store::{Conflict, DocumentQuery, Documents, Page, Transaction};
+use hearth_core::ids::{AccountId, Digest};
+use hearth_core::store::{Blob, Conflict, DocumentQuery, Documents, Page, Transaction};
 use http::request::Parts as Head;
 use http::{Request, Response};
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Map, Value};
+use sha2::{Digest as _, Sha256};
 
 use crate::cloudformation::ResourceTypes;
 use crate::consumer::{ConsumerMetrics, consume_due};
 use crate::deliveries::DeliveryConsumer;
+use crate::durable::EncryptedBlob;
 use crate::memory_log::InMemoryMessageLog;
 use crate::messages::Messages;
 use crate::{
@@ -58,6 +60,7 @@ pub struct InMemoryPlatform {
 #[derive(Debug, Default)]
 struct State {
     documents: Documents,
+    blobs: BTreeMap<Digest, Vec<u8>>,
     revision: u64,
     now_ms: u64,
     drawn: u64,
@@ -240,6 +243,23 @@ impl Platform for InMemoryPlatform {
     async fn documents(&self, account: &AccountId, query: DocumentQuery) -> Result<Page> {
         self.begin_call()?;
         Ok(self.state().documents.query(account, &query))
+    }
+
+    async fn write_blob(&self, _: &AccountId, content: Vec<u8>) -> Result<EncryptedBlob> {
+        self.begin_call()?;
+        let blob = Blob {
+            digest: Digest(Sha256::digest(&content).into()),
+            size_bytes: content.len() as u64,
+        };
+        self.state().blobs.insert(blob.digest, content);
+        let key = String::new();
+        Ok(EncryptedBlob { blob, key })
+    }
+
+    async fn read_blob(&self, encrypted: &EncryptedBlob) -> Result<Vec<u8>> {
+        self.begin_call()?;
+        let content = self.state().blobs.get(&encrypted.blob.digest).cloned();
+        content.ok_or_else(|| Error::new(ErrorCode::NotFound, "There is no such blob."))
     }
 
     fn mirror(&self) -> &Mirror {

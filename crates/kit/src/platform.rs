@@ -16,6 +16,7 @@ use http::{Request, Response};
 use serde_json::{Map, Value};
 
 use crate::cloudformation::ResourceTypes;
+use crate::durable::EncryptedBlob;
 use crate::messages::Messages;
 use crate::{
     CallError, Caller, Context, Error, Mirror, NodeComponents, Permissions, Service, Signer, Tags,
@@ -30,6 +31,18 @@ pub trait Platform: Debug + Send + Sync {
 
     /// Reads documents. The result reflects all transactions that completed before the query.
     async fn documents(&self, account: &AccountId, query: DocumentQuery) -> Result<Page>;
+
+    /// Compresses, encrypts and stores a blob. It is deleted unless a document refers to it soon.
+    async fn write_blob(&self, account: &AccountId, content: Vec<u8>) -> Result<EncryptedBlob>;
+
+    /// Returns the content that [`Self::write_blob`] stored.
+    async fn read_blob(&self, blob: &EncryptedBlob) -> Result<Vec<u8>>;
+
+    /// Runs a computation that may hold its thread for a second, without delaying other requests.
+    /// The accounts share the threads for this.
+    async fn compute(&self, _account: &AccountId, work: Box<dyn FnOnce() + Send>) {
+        work();
+    }
 
     /// Returns the watched documents, as last received by this node.
     fn mirror(&self) -> &Mirror;
@@ -129,6 +142,16 @@ pub trait Platform: Debug + Send + Sync {
         gateway: &str,
         request: Request<Bytes>,
     ) -> std::result::Result<Response<Bytes>, CallError>;
+
+    /// Signs a request to a service's frontend with short-lived credentials of the context's role.
+    fn sign(
+        &self,
+        _cx: &Context,
+        _service: &str,
+        _request: &mut Request<Bytes>,
+    ) -> std::result::Result<(), Error> {
+        Ok(())
+    }
 
     /// Checks the signature of a request to a service's frontend.
     fn signer(

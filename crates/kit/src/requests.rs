@@ -127,6 +127,7 @@ requests! {
     "logs" in "camelCase" {
         CreateLogGroup { log_group_name: &'a str } -> IgnoredAny;
         CreateLogStream { log_group_name: &'a str, log_stream_name: &'a str } -> IgnoredAny;
+        DescribeLogStreams { log_group_name: &'a str, limit: u32 } -> IgnoredAny;
         GetLogEvents {
             log_group_name: &'a str, log_stream_name: &'a str, start_time: u64, end_time: u64,
             next_token: Option<String>,
@@ -175,6 +176,18 @@ requests! {
     }
     "ssm" in "PascalCase" {
         GetParameter { name: &'a str, with_decryption: bool } -> GetParameterResponse;
+    }
+    "states" in "camelCase" {
+        StartExecution {
+            state_machine_arn: &'a str, name: Option<&'a str>, input: &'a str,
+        } -> IgnoredAny;
+        StartSyncExecution { state_machine_arn: &'a str, input: &'a str } -> ExecutionResult;
+    }
+    "sts" in "PascalCase" {
+        AssumeRole { role_arn: &'a str, role_session_name: &'a str, external_id: &'a str } -> IgnoredAny;
+    }
+    "xray" in "PascalCase" {
+        PutTraceSegments { trace_segment_documents: Vec<&'a str> } -> IgnoredAny;
     }
 }
 
@@ -312,6 +325,14 @@ pub enum InvocationType {
     Event,
     /// Only checks the permission and the function.
     DryRun,
+}
+
+/// The output of [`StartSyncExecution`]. Only a successful execution has an `output`.
+#[derive(Debug, Deserialize)]
+pub struct ExecutionResult {
+    pub status: String,
+    pub output: Option<String>,
+    pub error: Option<String>,
 }
 
 /// The last events of a time range, and the token for those before them.

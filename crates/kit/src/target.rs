@@ -8,8 +8,8 @@ use hearth_core::Arn;
 use crate::requests::{
     Attributes, BatchEntry, BatchResponse, BusEvent, InvocationType, Invoke, LogEvent,
     MessageAttribute, Publish, PublishBatch, PutEvents, PutFirehoseRecord, PutLogEvents, PutRecord,
-    PutRecordBatch, PutRecords, QueueEntry, SendMessage, SendMessageBatch, StreamRecord,
-    TopicMessage,
+    PutRecordBatch, PutRecords, QueueEntry, SendMessage, SendMessageBatch, StartExecution,
+    StreamRecord, TopicMessage,
 };
 use crate::{CallError, Context};
 
@@ -32,6 +32,8 @@ pub enum TargetKind {
     KinesisStream,
     FirehoseStream,
     LogGroup,
+    /// A state machine, of which each message starts an execution.
+    StateMachine,
 }
 
 /// The resource that receives messages. See [`TargetKind`].
@@ -49,7 +51,7 @@ pub struct TargetMessage<'a> {
     /// A key whose meaning depends on the target: the message group for a queue or topic, the
     /// partition key for a Kinesis stream, or the log stream's name for a log group.
     pub key: Option<&'a str>,
-    /// The deduplication id for a FIFO queue or topic.
+    /// The deduplication id for a FIFO queue or topic, or the name of a state machine's execution.
     pub deduplication_id: Option<&'a str>,
     /// The subject for a topic.
     pub subject: Option<&'a str>,
@@ -135,7 +137,7 @@ impl<'a> TargetMessage<'a> {
 /// Returns how many of the leading messages fit into one batch. The result is at least one.
 fn batch_len(kind: TargetKind, messages: &[TargetMessage<'_>]) -> usize {
     let max_entries = match kind {
-        TargetKind::Function => 1,
+        TargetKind::Function | TargetKind::StateMachine => 1,
         TargetKind::Queue | TargetKind::Topic | TargetKind::Bus => 10,
         TargetKind::KinesisStream | TargetKind::FirehoseStream => 500,
         TargetKind::LogGroup => 10_000,
@@ -169,6 +171,7 @@ impl<'a> Target<'a> {
             ("kinesis", "stream") => TargetKind::KinesisStream,
             ("firehose", "deliverystream") => TargetKind::FirehoseStream,
             ("logs", "log-group") => TargetKind::LogGroup,
+            ("states", "stateMachine") => TargetKind::StateMachine,
             _ => {
                 let text = format!("Hearth cannot deliver messages to {}.", self.text);
                 return Err(CallError::new("NotImplemented", text, 400));
@@ -289,6 +292,18 @@ impl<'a> Target<'a> {
                 cx.send(&request).await.map(drop)
             }
             TargetKind::LogGroup => self.write_log(cx, &[message]).await,
+            TargetKind::StateMachine => {
+                let request = StartExecution {
+                    state_machine_arn: self.text,
+                    name: message.deduplication_id,
+                    input: &message.text(),
+                };
+                // Harmless: an earlier attempt has started the execution with this name.
+                match cx.send(&request).await {
+                    Err(failure) if !failure.is_already_exists() => Err(failure),
+                    Ok(_) | Err(_) => Ok(()),
+                }
+            }
         }
     }
 
@@ -333,7 +348,9 @@ impl<'a> Target<'a> {
         let (name, messages) = (self.arn.type_and_id().1, batch.iter());
         let records = || batch.iter().map(|one| one.for_stream(kind)).collect();
         match kind {
-            TargetKind::Function => self.send(cx, batch[0].clone()).await?,
+            TargetKind::Function | TargetKind::StateMachine => {
+                self.send(cx, batch[0].clone()).await?
+            }
             TargetKind::LogGroup => self.write_log(cx, batch).await?,
             TargetKind::Queue => {
                 let request = SendMessageBatch {

@@ -27,7 +27,7 @@ use crate::{Context, DocumentType, Error};
 pub const REBUILD_EVERY: Duration = Duration::from_mins(5);
 /// A rebuild skips timers that are due later than this, because a later rebuild is early enough for
 /// them. So a resource that sleeps for long costs no writes.
-const HORIZON: Duration = Duration::from_mins(20);
+pub const HORIZON: Duration = Duration::from_mins(20);
 /// The longest delay of a message. A timer that is due later is delivered early, so that its
 /// handler can drop it if the resource has changed.
 const DELAY_MAX: Duration = Duration::from_hours(24);
@@ -57,6 +57,10 @@ pub enum TimerMessage {
 
 /// A type of document whose work is driven by timers.
 pub trait TimerSource: DocumentType + Send + Sync + 'static {
+    /// Whether the order of the documents' names is that of their timers. A rebuild then reads only
+    /// the documents that are due soon.
+    const IS_ORDERED_BY_TIME: bool = false;
+
     /// Returns the timers that the document with this name needs now. A timer that has fired must
     /// not be returned again, unless its handler has no effect the second time.
     ///
@@ -129,8 +133,10 @@ pub(crate) fn rebuild<T: TimerSource>(cx: &Context) -> BoxFuture<'_, Result<(), 
             for found in &page {
                 timers.extend(found.value.timers(cx, &found.name)?);
             }
+            let is_distant = |timer: &Timer| cx.timer_delay(timer.at_ms) > HORIZON;
+            let more = more && !(T::IS_ORDERED_BY_TIME && timers.iter().any(is_distant));
             // Documents may share a timer, as the alarms of an account do.
-            timers.retain(|one| cx.timer_delay(one.at_ms) <= HORIZON && ids.insert(one.id.clone()));
+            timers.retain(|one| !is_distant(one) && ids.insert(one.id.clone()));
             let setting = stream::iter(timers).map(|timer| cx.set_timer(timer));
             let results: Vec<_> = setting.buffer_unordered(CONCURRENT_TIMERS).collect().await;
             outcome = results.into_iter().fold(outcome, Result::and);

@@ -56,6 +56,17 @@ pub enum Resolution {
 impl Resolution {
     /// Returns the resolution for a program that reaches the cluster at a local `address`.
     pub fn for_client(names: &ClusterNames, host: &str, address: Ipv4Addr) -> Self {
+        // For some operations of Step Functions, SDKs put `sync-` before the host of their endpoint,
+        // even if that is an IP address.
+        let unprefixed = host.strip_prefix("sync-");
+        // Harmless: any other name is resolved below.
+        if let Some(ip) = unprefixed.and_then(|rest| rest.parse::<Ipv4Addr>().ok()) {
+            return Self::Local(vec![ip.into()]);
+        }
+        let is_cluster = |rest: &&str| {
+            *rest == "localhost" || names.domain().is_some_and(|url| url.host == *rest)
+        };
+        let host = unprefixed.filter(is_cluster).unwrap_or(host);
         if is_under(host, "localhost") {
             Self::Local(vec![Ipv4Addr::LOCALHOST.into()])
         } else if names.leads_to_cluster(host) {

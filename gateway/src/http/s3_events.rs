@@ -87,6 +87,7 @@ async fn respond(
         id: request_id.to_owned(),
         origin: origin::request_origin(parts),
         on_behalf_of: None,
+        nesting: 0,
         trace_id: String::new(),
     };
     let cx = platform::context(app, &Caller::anonymous(app.auth.root().clone()), request);

@@ -148,6 +148,7 @@ pub(super) fn request_info(request_id: &str, parts: &Parts) -> RequestInfo {
         id: request_id.to_owned(),
         origin: origin::request_origin(parts),
         on_behalf_of: None,
+        nesting: 0,
         // Pass on the trace id, so that messages sent to queues and topics continue the request's
         // trace.
         trace_id: invoke::trace(&parts.headers).id.to_owned(),

@@ -509,7 +509,7 @@ mod tests {
             ("https://sqs.us-east-1.amazonaws.com", [true, true]),
             ("https://a.lambda-url.us-east-1.on.aws", [true, true]),
             ("https://cognito-idp.us-east-1.amazonaws.com", [true, true]),
-            ("https://states.us-east-1.amazonaws.com", [true, false]),
+            ("https://athena.us-east-1.amazonaws.com", [true, false]),
             (
                 "https://cognito-idp.us-east-1.amazonaws.com/p/.well-known/jwks.json",
                 [false, false],

@@ -86,7 +86,7 @@ pub(crate) fn warning(
 }
 
 /// Returns the findings for a template. `has_service` tells whether Hearth serves the actions with
-/// an IAM prefix.
+/// an IAM prefix. `missing_integrations` returns the messages for the properties of a state machine.
 ///
 /// # Errors
 /// The message for a text that is not a template.
@@ -94,6 +94,7 @@ pub fn check(
     text: &str,
     types: &ResourceTypes,
     has_service: &dyn Fn(&str) -> bool,
+    missing_integrations: &dyn Fn(&Value) -> Vec<String>,
 ) -> Result<Vec<Finding>, String> {
     let template = Template::read(text).map_err(|error| error.message().to_owned())?;
     if template.section("Resources").is_empty() {
@@ -120,6 +121,11 @@ pub fn check(
     for resource in template.resources() {
         checker.resource = resource.name;
         checker.check_resource(resource);
+        if resource.kind.ends_with("::StateMachine") {
+            for message in missing_integrations(resource.properties()) {
+                checker.report(Verdict::Different, message);
+            }
+        }
     }
     let is_rejected = checker
         .findings

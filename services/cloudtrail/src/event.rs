@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use crate::parameters;
 
 /// The operations that move data. AWS's event history does not have them either.
-const DATA_EVENTS: [(&str, &[&str]); 12] = [
+const DATA_EVENTS: [(&str, &[&str]); 13] = [
     (
         "dynamodb",
         &[
@@ -81,6 +81,10 @@ const DATA_EVENTS: [(&str, &[&str]); 12] = [
             "PutTelemetry",
             "PutTrace",
         ],
+    ),
+    (
+        "states",
+        &["GetActivityTask", "SendTaskHeartbeat", "StartSyncExecution"],
     ),
 ];
 

@@ -169,6 +169,7 @@ pub(crate) fn is_supported(target: &Target) -> bool {
             "lambda" | "sqs" | "sns" | "logs" | "kinesis" | "firehose" | "execute-api",
             _
         ) | ("events", "event-bus" | "api-destination")
+            | ("states", "stateMachine")
     )
 }
 
@@ -179,7 +180,10 @@ pub(crate) fn is_stream(target: &Target) -> bool {
 
 /// Whether EventBridge can use a target only with a role.
 pub(crate) fn needs_role(target: &Target) -> bool {
-    matches!(kind(target), ("kinesis" | "firehose" | "events", _))
+    matches!(
+        kind(target),
+        ("kinesis" | "firehose" | "events" | "states", _)
+    )
 }
 
 /// One event being delivered to one target.
@@ -299,7 +303,7 @@ impl TargetDelivery<'_> {
         let parameters = self.target.http_parameters.as_ref();
         let mut message = TargetMessage::new(self.input);
         match kind(self.target) {
-            ("kinesis" | "firehose", _) => {
+            ("kinesis" | "firehose" | "states", _) => {
                 let parameters = self.target.kinesis_parameters.as_ref();
                 message.key = parameters.map(|one| one.partition_key_path.as_str());
                 target.send(&self.as_role()?, message).await

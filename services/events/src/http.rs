@@ -127,13 +127,6 @@ pub async fn send(
         .split('/')
         .nth(1)
         .unwrap_or_default();
-    let missing = |kind: &str| {
-        CallError::new(
-            "ResourceNotFoundException",
-            format!("The {kind} does not exist."),
-            404,
-        )
-    };
     let destination = cx.get::<Destination>(name).await?;
     let destination = destination.ok_or_else(|| missing("API destination"))?.value;
     // Rebuild the ARN from the stored destination, because the id in the target's ARN may differ
@@ -143,15 +136,7 @@ pub async fn send(
         &format!("api-destination/{name}/{}", destination.id),
     );
     cx.permissions.check("events:InvokeApiDestination", &own)?;
-    let connection = destination
-        .connection_arn
-        .rsplit('/')
-        .nth(1)
-        .unwrap_or_default();
-    let connection = cx.get::<Connection>(connection).await?;
-    let connection = connection.ok_or_else(|| missing("connection"))?;
-    let credentials = connections::credentials(cx, &connection.value).await?;
-
+    let connection = ConnectionParameters::read(cx, &destination.connection_arn).await?;
     let mut draft = RequestDraft::new(&destination.endpoint, parameters);
     let agent = "Amazon/EventBridge/ApiDestinations";
     draft
@@ -167,22 +152,67 @@ pub async fn send(
             .headers
             .push((CONTENT_TYPE.to_string(), json.to_owned()));
     }
-    let header = authorization(cx, &credentials).await?;
-    draft.headers.extend(header);
-    let extra = credentials.invocation_http_parameters.clone();
-    let extra = extra.unwrap_or_default();
-    draft.headers.extend(pairs(extra.header_parameters));
-    draft.query.extend(pairs(extra.query_string_parameters));
-    let body = with_fields(input, pairs(extra.body_parameters));
+    draft.headers.extend(connection.headers.iter().cloned());
+    draft.query.extend(connection.query.iter().cloned());
+    let body = with_fields(input, connection.body.clone());
     let response = cx
         .platform
         .fetch(cx.account(), draft.finish(&destination.method, body)?)
         .await?;
-    if matches!(response.status().as_u16(), 401 | 407) {
-        tokens::forget(cx, &credentials);
-    }
+    connection.observe(cx, &response);
     check(&response)?;
     Ok(response)
+}
+
+fn missing(kind: &str) -> CallError {
+    let text = format!("The {kind} does not exist.");
+    CallError::new("ResourceNotFoundException", text, 404)
+}
+
+/// The names and values that a connection adds to each request. They contain its secrets.
+#[derive(derive_more::Debug)]
+#[debug("ConnectionParameters {{ .. }}")]
+pub struct ConnectionParameters {
+    /// The ARN of the connection.
+    pub arn: String,
+    /// The ARN of the secret that holds the connection's credentials.
+    pub secret_arn: String,
+    pub headers: Vec<(String, String)>,
+    pub query: Vec<(String, String)>,
+    pub body: Vec<(String, String)>,
+    credentials: ConnectionCredentials,
+}
+
+impl ConnectionParameters {
+    /// Reads the account's connection with the name in `arn`. It checks no permissions.
+    ///
+    /// # Errors
+    /// The connection does not exist, or its authorization server issues no token.
+    pub async fn read(cx: &Context, arn: &str) -> Result<Self, CallError> {
+        let name = arn.rsplit('/').nth(1).unwrap_or_default();
+        let connection = cx.get::<Connection>(name).await?;
+        let connection = connection.ok_or_else(|| missing("connection"))?.value;
+        let credentials = connections::credentials(cx, &connection).await?;
+        let extra = credentials.invocation_http_parameters.clone();
+        let extra = extra.unwrap_or_default();
+        let mut headers = Vec::from_iter(authorization(cx, &credentials).await?);
+        headers.extend(pairs(extra.header_parameters));
+        Ok(Self {
+            arn: cx.arn("events", &format!("connection/{name}/{}", connection.id)),
+            secret_arn: connection.secret_arn,
+            headers,
+            query: pairs(extra.query_string_parameters),
+            body: pairs(extra.body_parameters),
+            credentials,
+        })
+    }
+
+    /// Discards the cached access token if a server has rejected it.
+    pub fn observe(&self, cx: &Context, response: &Response<Bytes>) {
+        if matches!(response.status().as_u16(), 401 | 407) {
+            tokens::forget(cx, &self.credentials);
+        }
+    }
 }
 
 /// Returns the authentication header.

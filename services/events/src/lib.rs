@@ -47,7 +47,7 @@ use hearth_kit::{
 };
 
 use crate::documents::{Archive, Bus, Rule};
-pub use crate::http::{invoke as call_api, send as call_destination};
+pub use crate::http::{ConnectionParameters, invoke as call_api, send as call_destination};
 pub use crate::input::fill as fill_template;
 use crate::model::codes;
 pub use crate::paths::find as find_path;

@@ -58,7 +58,7 @@ async fn check(cx: &Context, bus: &BusName, target: &Target) -> Result<(), Error
     if !deliver::is_supported(target) {
         return Err(validation(format!(
             "Parameter {arn} is not valid. Reason: The supported targets are functions, queues, topics, \
-             buses, API destinations, log groups, Kinesis streams, Firehose streams and APIs."
+             buses, API destinations, log groups, Kinesis streams, Firehose streams, state machines and APIs."
         )));
     }
     if BusName::from_arn(arn).as_ref() == Some(bus) {

@@ -47,6 +47,10 @@ pub trait InvokingPrincipal: Sync {
     fn arn(&self) -> String;
     /// The caller's ARN, or that of the resource for which a service calls.
     fn source(&self) -> String;
+    /// The id under which the source knows the call, such as that of a workflow's task.
+    fn source_request_id(&self) -> Option<String> {
+        None
+    }
     /// Whether the caller may invoke the functions of its own account without a check of their
     /// resource policies.
     fn is_owner(&self) -> bool {
@@ -68,6 +72,10 @@ impl InvokingPrincipal for Context {
             (Identity::Role { .. }, Some(resource)) if !resource.is_empty() => resource.clone(),
             _ => self.caller.source(),
         }
+    }
+    fn source_request_id(&self) -> Option<String> {
+        let request = &self.request;
+        (request.on_behalf_of.is_some() && !request.id.is_empty()).then(|| request.id.clone())
     }
     fn is_allowed(&self, question: &AccessQuery<'_>) -> bool {
         self.permissions.resource_policy_allows(question)
@@ -303,7 +311,13 @@ pub async fn prepare(
             None => entry.arn.clone(),
         },
         parts: None,
-        origin: Box::new(Trigger::from_source(caller.source()).into()),
+        origin: Box::new(
+            Trigger {
+                request_id: caller.source_request_id(),
+                ..Trigger::from_source(caller.source())
+            }
+            .into(),
+        ),
         tenant,
         trace_id: match invocation.trace.id {
             // Start a new trace if the caller is a service that is not part of a request chain.

@@ -122,7 +122,6 @@ pub fn service() -> Service {
         .with_router(route)
         .with_body_limits(body_limit)
         .with_validator(check)
-        .with_component::<durable::ExecutionCache>()
         .with_background_task(durable::work);
     let service = durable::with_maintenance(service);
     add_execution_operations(add_resource_operations(add_function_operations(service)))

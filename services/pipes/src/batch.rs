@@ -4,9 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use hearth_core::Arn;
 use hearth_core::ids::timestamp;
-use hearth_core::limits::SYNC_REQUEST_MAX_BYTES;
 use hearth_kit::consumer::DeliveryOutcome;
 use hearth_kit::{CallError, Context, MetricScope, Target, TargetMessage};
 use hearth_lambda::mapping::Pipe;
@@ -132,8 +130,8 @@ async fn enrich(
     let template = parameters.and_then(|all| all.input_template.as_deref());
     let sent = OutgoingEvent::all(events, template, variables)?;
     let mut enriched = Vec::new();
-    if Arn::parts(arn).service == "lambda" {
-        for (_, array) in target::arrays(&sent, SYNC_REQUEST_MAX_BYTES) {
+    if target::takes_batches(arn) {
+        for (_, array) in target::arrays(&sent, target::batch_max_bytes(arn)) {
             let response = target::invoke(cx, arn, &array).await?;
             enriched.extend(enriched_events(&response)?);
         }

@@ -8,7 +8,7 @@ use hearth_core::Arn;
 use hearth_core::limits::{ASYNC_REQUEST_MAX_BYTES, SYNC_REQUEST_MAX_BYTES};
 use hearth_events::model::HttpParameters;
 use hearth_events::{call_api, call_destination};
-use hearth_kit::requests::{BusEvent, EventTime, Invoke};
+use hearth_kit::requests::{BusEvent, EventTime, Invoke, StartSyncExecution};
 use hearth_kit::{AccessQuery, CallError, Context, Error, Target, TargetKind, TargetMessage};
 use hearth_lambda::mapping::delivery::reported_failures;
 use serde_json::Value;
@@ -16,6 +16,9 @@ use serde_json::Value;
 use crate::documents::PipeSettings;
 use crate::input::{PipeVariables, decoded, input, setting};
 use crate::invalid;
+
+/// The maximum size of the input of a state machine's execution.
+const EXECUTION_INPUT_MAX_BYTES: usize = 256 << 10;
 
 /// An event to be sent to the target.
 pub(crate) struct OutgoingEvent {
@@ -72,13 +75,30 @@ fn is_web(arn: &str) -> bool {
     )
 }
 
+/// Whether an ARN is that of a function or a state machine, which get all events as one array.
+pub(crate) fn takes_batches(arn: &str) -> bool {
+    // Harmless: a resource that accepts no messages takes no batches.
+    matches!(
+        Target::new(arn).kind(),
+        Ok(TargetKind::Function | TargetKind::StateMachine)
+    )
+}
+
+/// Returns the maximum size of the array for a synchronous call of a function or a state machine.
+pub(crate) fn batch_max_bytes(arn: &str) -> usize {
+    match Arn::parts(arn).service {
+        "states" => EXECUTION_INPUT_MAX_BYTES,
+        _ => SYNC_REQUEST_MAX_BYTES,
+    }
+}
+
 /// Checks that Hearth can call an enrichment.
 pub(crate) fn check_enrichment(arn: &str) -> Result<(), Error> {
-    if Arn::parts(arn).service == "lambda" || is_web(arn) {
+    if takes_batches(arn) || is_web(arn) {
         Ok(())
     } else {
         Err(invalid(format!(
-            "{arn} cannot enrich events. Use a function, an API destination or an API."
+            "{arn} cannot enrich events. Use a function, a state machine, an API destination or an API."
         )))
     }
 }
@@ -89,7 +109,7 @@ pub(crate) fn check(settings: &PipeSettings) -> Result<(), Error> {
     if !is_web(arn) && Target::new(arn).kind().is_err() {
         return Err(invalid(format!(
             "{arn} cannot be the target of a pipe. The supported targets are functions, queues, topics, buses, Kinesis \
-             and Firehose streams, log groups, API destinations and APIs."
+             and Firehose streams, log groups, state machines, API destinations and APIs."
         )));
     }
     let parameters = settings.target_parameters.as_ref();
@@ -119,8 +139,19 @@ pub(crate) fn arrays(events: &[OutgoingEvent], max_bytes: usize) -> Vec<(Range<u
     arrays
 }
 
-/// Invokes a function and returns its response.
+/// Invokes a function or runs an Express workflow, and returns its response.
 pub(crate) async fn invoke(cx: &Context, arn: &str, payload: &str) -> Result<String, CallError> {
+    if Arn::parts(arn).service == "states" {
+        let request = StartSyncExecution {
+            state_machine_arn: arn,
+            input: payload,
+        };
+        let response = cx.send(&request).await?;
+        return response.output.ok_or_else(|| {
+            let error = response.error.unwrap_or(response.status);
+            CallError::new("ExecutionFailed", error, 400)
+        });
+    }
     let response = cx.send(&Invoke::new(arn, payload)).await?;
     match response.function_error {
         None => Ok(response.payload),
@@ -189,8 +220,8 @@ pub(crate) async fn send(
     }
     let target = Target::new(arn);
     let kind = target.kind()?;
-    if kind == TargetKind::Function {
-        return to_function(cx, variables.settings, events).await;
+    if takes_batches(arn) {
+        return send_batches(cx, variables.settings, events).await;
     }
     let options = events.iter().map(|sent| options(kind, variables, sent));
     let options: Vec<MessageOptions> = options.collect();
@@ -229,10 +260,10 @@ async fn to_web(
     Ok(failed)
 }
 
-/// Invokes a function with all events: "the entire JSON array is sent in one request. The request
+/// Calls a function or a state machine with all events: "the entire JSON array is sent in one request. The request
 /// is sent as a JSON array even if the batch size is 1." Events that exceed a request follow in
 /// further requests, until one fails.
-async fn to_function(
+async fn send_batches(
     cx: &Context,
     settings: &PipeSettings,
     events: &[OutgoingEvent],
@@ -241,8 +272,10 @@ async fn to_function(
     let all = settings.target_parameters.as_ref();
     let parameters = all.and_then(|all| all.lambda_function_parameters.as_ref());
     let kind = parameters.and_then(|parameters| parameters.invocation_type.as_deref());
+    let workflow = all.and_then(|all| all.step_function_state_machine_parameters.as_ref());
+    let kind = kind.or_else(|| workflow?.invocation_type.as_deref());
     if kind == Some("FIRE_AND_FORGET") {
-        let arrays = arrays(events, ASYNC_REQUEST_MAX_BYTES);
+        let arrays = arrays(events, batch_max_bytes(arn).min(ASYNC_REQUEST_MAX_BYTES));
         let messages: Vec<_> = arrays
             .iter()
             .map(|(_, array)| TargetMessage::new(array))
@@ -252,7 +285,7 @@ async fn to_function(
         return Ok(positions.collect::<Vec<_>>().into());
     }
     let mut failed = FailedEvents::default();
-    for (positions, array) in arrays(events, SYNC_REQUEST_MAX_BYTES) {
+    for (positions, array) in arrays(events, batch_max_bytes(arn)) {
         if !failed.ids.is_empty() || !failed.positions.is_empty() {
             failed.positions.extend(positions);
             continue;
@@ -328,7 +361,10 @@ fn options(
                 ..BusEvent::default()
             };
         }
-        TargetKind::Function | TargetKind::Topic | TargetKind::FirehoseStream => {}
+        TargetKind::Function
+        | TargetKind::Topic
+        | TargetKind::FirehoseStream
+        | TargetKind::StateMachine => {}
     }
     options
 }

@@ -110,7 +110,12 @@ fn message<'a>(target: &'a Target, input: &'a str) -> Result<TargetMessage<'a>, 
     }
     let mut message = TargetMessage::new(input);
     match hearth_kit::Target::new(&target.arn).kind() {
-        Ok(TargetKind::Function | TargetKind::Topic | TargetKind::FirehoseStream) => {}
+        Ok(
+            TargetKind::Function
+            | TargetKind::Topic
+            | TargetKind::FirehoseStream
+            | TargetKind::StateMachine,
+        ) => {}
         Ok(TargetKind::Queue) => {
             let parameters = target.sqs_parameters.as_ref();
             message.key = parameters.and_then(|one| one.message_group_id.as_deref());

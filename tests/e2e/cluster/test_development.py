@@ -17,8 +17,8 @@ Transform: AWS::Serverless-2016-10-31
 Globals:
   Function: {Runtime: go1.x, Architectures: [arm64]}
 Resources:
-  Flow:
-    Type: AWS::Serverless::StateMachine
+  Graph:
+    Type: AWS::Serverless::GraphQLApi
   Worker:
     Type: AWS::Serverless::Function
     Properties:
@@ -41,7 +41,7 @@ def test_check_names_each_difference_with_its_line(tmp_path):
     done = check(tmp_path / "t.yaml")
     found = [json.loads(line) for line in done.stdout.splitlines()]
     expected = [
-        (5, "rejected", "AWS::StepFunctions::StateMachine"),
+        (5, "rejected", "AWS::AppSync::GraphQLApi"),
         (7, "different", "It may call ses,"),
         (7, "rejected", "--runtime-substitute go1.x=provided.al2023"),
         (7, "different", "arm64"),

@@ -99,7 +99,7 @@ def test_functions_reach_awss_names_with_certificate_checks(site):
 
 
 def test_other_services_are_blocked_and_other_names_have_no_certificate(site):
-    assert "Hearth" in call(site, {"service": "stepfunctions", "operation": "list_state_machines"})
+    assert "Hearth" in call(site, {"service": "athena", "operation": "list_work_groups"})
     assert call(site, {"handshake": "sqs.us-east-1.amazonaws.com"}) == "accepted"
     assert call(site, {"handshake": "www.example.com"}) == "rejected"
     ca = x509.load_pem_x509_certificate(hearth(site, "ca", "export").stdout.encode())

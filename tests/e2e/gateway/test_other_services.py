@@ -13,9 +13,9 @@ from support.harness import ROOT, Cluster
 CALLS = [
     ("cloudfront", "list_functions"),
     ("dynamodb", "list_tables"),
+    ("emr", "list_clusters", "elasticmapreduce"),
     ("route53", "list_hosted_zones"),
     ("s3", "list_buckets"),
-    ("stepfunctions", "list_state_machines", "states"),
 ]
 
 

@@ -135,6 +135,11 @@ def create_resources(cluster, account):
     pipe = root("pipes").create_pipe(
         Name=NAME, RoleArn=role, Source=arn("sqs", NAME), Target=function, DesiredState="STOPPED", Tags=TAGS
     )["Arn"]
+    states, tags = root("stepfunctions"), [{"key": "team", "value": "a"}]
+    definition = json.dumps({"StartAt": "A", "States": {"A": {"Type": "Succeed"}}})
+    machine = states.create_state_machine(name=NAME, roleArn=role, definition=definition, tags=tags)["stateMachineArn"]
+    execution = states.start_execution(stateMachineArn=machine)["executionArn"]
+    activity = states.create_activity(name=NAME, tags=tags)["activityArn"]
     template = json.dumps({"Resources": {"Q": {"Type": "AWS::SQS::Queue"}}})
     root("cloudformation").create_stack(StackName=NAME, TemplateBody=template, Tags=TAG_LIST)
     until(
@@ -192,6 +197,15 @@ def create_resources(cluster, account):
         "sns": {"TopicArn": topic, "ResourceArn": topic, "Name": NAME},
         "sqs": {"QueueUrl": queue, "QueueName": NAME, "SourceArn": arn("sqs", NAME)},
         "ssm": {"Name": NAME, "Names": [NAME], "ResourceId": NAME},
+        "stepfunctions": {
+            "stateMachineArn": machine,
+            "stateMachineAliasArn": f"{machine}:live",
+            "stateMachineVersionArn": f"{machine}:1",
+            "routingConfiguration": [{"stateMachineVersionArn": f"{machine}:1", "weight": 100}],
+            "resourceArn": machine,
+            "executionArn": execution,
+        },
+        **{("stepfunctions", f"{verb}Activity"): {"activityArn": activity} for verb in ("Describe", "Delete")},
         "sts": {"RoleArn": role},
     }
 
@@ -308,7 +322,7 @@ def function_with_empty_role(cluster):
 
 
 def not_action(cluster):
-    namespaces = sorted({f"{service}:*" for service, _ in OPERATIONS} | {"tag:*"})
+    namespaces = sorted({f"{service}:*" for service, _ in OPERATIONS} | {"states:*", "tag:*"})
     return create_user(cluster, {"Effect": "Allow", "NotAction": namespaces, "Resource": "*"})
 
 
@@ -331,9 +345,11 @@ def test_a_caller_without_permission_is_denied_every_operation(cluster, members,
 
 # The types of the resources that `members` names, in the reference.
 TYPES = {
+    "activity",
     "alarm",
     "deliverystream",
     "event-bus",
+    "execution",
     "function",
     "key",
     "log-group",
@@ -351,10 +367,12 @@ TYPES = {
     "Secret",
     "security-group",
     "stack",
+    "statemachine",
     "topic",
     "user",
     "userpool",
 }
+NAMESPACES = {"stepfunctions": "states"}
 ACTIONS = {"Invoke": "InvokeFunction", "InvokeWithResponseStream": "InvokeFunction", "ReEncrypt": "ReEncryptTo"}
 
 
@@ -368,7 +386,7 @@ def is_about_resource(reference, service, operation, named):
     if service.startswith("apigateway"):
         # The resource of a mapping is its domain.
         return bool(named) and "Mapping" not in operation
-    actions = reference.get(service, {}).get("privileges", {})
+    actions = reference.get(NAMESPACES.get(service, service), {}).get("privileges", {})
     action = actions.get(operation) or actions.get(ACTIONS.get(operation, operation.removesuffix("Batch")))
     return bool(named and action and TYPES & set(action["resource_types"]))
 
@@ -435,7 +453,11 @@ def test_the_tagging_api_lists_and_changes_the_resources_of_every_service(cluste
     reader = create_user(cluster, allow("tag:*")).resourcegroupstaggingapi
     root = cluster.client(service="resourcegroupstaggingapi")
     arns = listed("team", ResourcesPerPage=7)
-    services = {name for name, operation in OPERATIONS if re.match("Untag|RemoveTags|DeleteTags", operation)}
+    services = {
+        NAMESPACES.get(name, name)
+        for name, operation in OPERATIONS
+        if re.match("Untag|RemoveTags|DeleteTags", operation)
+    }
     services -= {"apigatewayv2", "organizations", "resourcegroupstaggingapi"}
     assert {arn.split(":")[2] for arn in arns} == services | {"cloudformation", "s3"}
     assert len(arns) == len(set(arns))

@@ -34,6 +34,8 @@ mod limits;
 mod math;
 #[path = "../../../services/storage-proxy/src/partiql.rs"]
 mod partiql;
+#[path = "../../../services/stepfunctions/src/language/mod.rs"]
+mod states;
 mod targets;
 #[path = "../../../services/apigateway-shared/src/vtl/mod.rs"]
 mod vtl;
@@ -52,6 +54,8 @@ pub const TARGETS: &[(&str, FuzzTarget)] = &[
     ("event_pattern", targets::event_pattern),
     ("insights", targets::insights),
     ("json", targets::json),
+    ("json_path", targets::json_path),
+    ("jsonata", targets::jsonata),
     ("log_pattern", targets::log_pattern),
     ("metric_math", targets::metric_math),
     ("policy", targets::policy),
@@ -59,6 +63,7 @@ pub const TARGETS: &[(&str, FuzzTarget)] = &[
     ("regex", targets::regex),
     ("schedule", targets::schedule),
     ("schema", targets::schema),
+    ("states", targets::states),
     ("traces", targets::traces),
     ("vtl", targets::vtl),
     ("wildcard", targets::wildcard),

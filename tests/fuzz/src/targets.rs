@@ -14,7 +14,7 @@ use hearth_kit::schedule::{Schedule, Utc};
 use serde_json::{Map, Value, json};
 
 use crate::functions::{OutputBudget, ResolveContext, ResolveError};
-use crate::{calculate, document, expression, foreach, functions, limits, math, partiql};
+use crate::{calculate, document, expression, foreach, functions, limits, math, partiql, states};
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
@@ -339,4 +339,89 @@ pub(crate) fn traces(data: &[u8]) {
     for segment in trace.segments() {
         drop(segment.document());
     }
+}
+
+/// A clock that stands still, and random bytes that are all equal.
+struct FixedSources;
+
+impl states::data::Sources for FixedSources {
+    fn now_ms(&self) -> u64 {
+        NOW_MS
+    }
+
+    fn fill_random(&self, buffer: &mut [u8]) {
+        buffer.fill(7);
+    }
+
+    // A process with limits evaluates expressions, so a gateway only parses them and reads their results.
+    fn evaluate_jsonata(&self, _: &str) -> Result<String, String> {
+        Ok(r#"{"Ok":"[1]"}"#.to_owned())
+    }
+}
+
+/// Runs some steps of a state machine, whose tasks all return its input.
+fn run_machine(definition: &str, input: &str) {
+    use states::run::{Run, Signal};
+    drop(states::parse::parse_state(definition));
+    let (Ok(definition), Some(input)) = (
+        states::parse::parse(definition, false),
+        states::data::Payload::from_text(input),
+    ) else {
+        return;
+    };
+    let identity = states::expression::Identity {
+        execution_arn: "arn:aws:states:r:1:execution:m:e".to_owned(),
+        machine_arn: "arn:aws:states:r:1:stateMachine:m".to_owned(),
+        role_arn: String::new(),
+        input: input.clone(),
+        start_ms: NOW_MS,
+        is_express: false,
+        token_prefix: String::new(),
+        redrive: None,
+        context: None,
+    };
+    let interpreter = states::step::Interpreter {
+        definition: &definition,
+        identity: &identity,
+        sources: &FixedSources,
+        job: "",
+    };
+    let mut run = Run::new(&definition.start, input.clone(), u64::MAX);
+    for _ in 0..4 {
+        for call in interpreter.step(&mut run).calls {
+            run.signal(&call.secret, &Signal::Response(Ok(input.clone())), NOW_MS);
+        }
+    }
+    let stored = serde_json::to_string(&run).expect("a run can be stored");
+    serde_json::from_str::<Run>(&stored).expect("a stored run can be read");
+}
+
+/// Fuzzes the States Language. The input's fields are a definition and an execution's input.
+pub(crate) fn states(input: &[u8]) {
+    let [definition, input] = fields(input);
+    run_machine(&definition, &input);
+}
+
+fn run_pass(mut state: Value, input: &str) {
+    (state["Type"], state["End"]) = ("Pass".into(), true.into());
+    run_machine(
+        &json!({"StartAt": "A", "States": {"A": state}}).to_string(),
+        input,
+    );
+}
+
+/// The input's fields are a path or a call of an intrinsic function, and a state's input.
+pub(crate) fn json_path(input: &[u8]) {
+    let [path, input] = fields(input);
+    run_pass(json!({"Parameters": {"a.$": path}}), &input);
+    run_pass(json!({"ResultPath": path}), &input);
+}
+
+/// The input's fields are a JSONata expression and a state's input.
+pub(crate) fn jsonata(input: &[u8]) {
+    let [expression, input] = fields(input);
+    run_pass(
+        json!({"QueryLanguage": "JSONata", "Output": format!("{{% {expression} %}}")}),
+        &input,
+    );
 }

@@ -87,7 +87,7 @@ fn pattern_breach(pattern: &'static Pattern) -> Option<ViolationCase> {
     if everything.contains(&pattern.java) {
         return None;
     }
-    let text = ["\n", " \u{7f}", "a b\u{1}", "$ /", ":", "\u{0}"]
+    let text = ["\n", " \u{7f}", "a b\u{1}", "$ /", ":", "\u{0}", "é"]
         .into_iter()
         .find(|text| !pattern.matches(text))
         .unwrap_or_else(|| panic!("{} takes anything", pattern.java));

@@ -92,7 +92,7 @@ fn every_pattern_compiles() {
 /// patterns in Java.
 #[test]
 fn rewritten_patterns_match_as_in_java() {
-    let models = [model("lambda"), model("pipes"), model("firehose")];
+    let models = ["lambda", "pipes", "firehose", "stepfunctions"].map(model);
     let found = |name: &str| models.iter().find_map(|model| model.shape(name)).unwrap();
     let matches = |shape: &str, text: &str| match found(shape).kind {
         ShapeKind::String {
@@ -101,7 +101,12 @@ fn rewritten_patterns_match_as_in_java() {
         } => pattern.matches(text),
         _ => panic!("{shape} has no pattern"),
     };
-    let cases: [(&str, &[&str], &[&str]); 7] = [
+    let cases: [(&str, &[&str], &[&str]); 8] = [
+        (
+            "CharacterRestrictedName",
+            &["PROD", "1a", "1.0", "-", "_1"],
+            &["", "1", "123", "a b", "a\n"],
+        ),
         (
             "EventBridgeEventSource",
             &["a", "aws.x", "$.a[*]", "-!"],

@@ -86,9 +86,20 @@ pub const FIFO_MESSAGES: BillableItem = item("AWSQueueService", "Requests-FIFO-T
 pub const TOPIC_MESSAGES: BillableItem = item("AmazonSNS", "Requests-Tier1", "Requests");
 /// Events that were put on buses.
 pub const BUS_EVENTS: BillableItem = item("AWSEvents", "Event-64K-Chunks", "64K-Chunks");
+/// State transitions of Standard workflows.
+pub const STATE_TRANSITIONS: BillableItem =
+    item("AmazonStates", "StateTransition", "StateTransitions");
+/// Executions of Express workflows.
+pub const EXPRESS_REQUESTS: BillableItem =
+    item("AmazonStates", "StepFunctions-Request", "Requests");
+/// The billed duration of Express workflows, multiplied by the memory.
+pub const EXPRESS_DURATION: BillableItem = BillableItem {
+    code: "AmazonStates",
+    ..of_time("StepFunctions-GB-Second")
+};
 
 /// All items.
-const ALL: [BillableItem; 18] = [
+const ALL: [BillableItem; 21] = [
     REQUESTS[0],
     REQUESTS[1],
     DURATION[0],
@@ -107,6 +118,9 @@ const ALL: [BillableItem; 18] = [
     FIFO_MESSAGES,
     TOPIC_MESSAGES,
     BUS_EVENTS,
+    STATE_TRANSITIONS,
+    EXPRESS_REQUESTS,
+    EXPRESS_DURATION,
 ];
 
 impl BillableItem {
@@ -141,6 +155,7 @@ impl BillableItem {
             "AmazonApiGateway" => "Amazon API Gateway",
             "AWSQueueService" => "Amazon Simple Queue Service",
             "AmazonSNS" => "Amazon Simple Notification Service",
+            "AmazonStates" => "AWS Step Functions",
             _ => "CloudWatch Events",
         }
     }

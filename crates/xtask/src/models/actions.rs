@@ -60,6 +60,12 @@ pub(super) fn text(botocore: &Path, services: &[PathBuf]) -> anyhow::Result<Stri
     for service in services {
         let name = service.file_name().and_then(|name| name.to_str());
         let name = name.context("a service's folder has a name")?;
+        // The folder has the name of the client, which is the namespace for all other services.
+        let name = if name == "stepfunctions" {
+            "states"
+        } else {
+            name
+        };
         let model: Value = serde_json::from_slice(&fs::read(service.join("model.json"))?)?;
         // Operations that Hearth does not implement are empty objects.
         let operations = model["operations"].as_object().into_iter().flatten();

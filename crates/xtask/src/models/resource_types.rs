@@ -20,7 +20,9 @@ pub(super) fn text(botocore: &Path, committed: &Path) -> anyhow::Result<String> 
     let folder = botocore.with_file_name("").join(SCHEMAS);
     let files = read(&folder.join("providers/us-east-1.json"))?;
     let mut lines = Vec::new();
-    for name in read(committed)?.as_object().into_iter().flat_map(Map::keys) {
+    let mut types = read(committed)?;
+    types.sort_all_objects();
+    for name in types.as_object().into_iter().flat_map(Map::keys) {
         let file = files[name].as_str();
         let file = file.with_context(|| format!("AWS has no type {name}"))?;
         let schema = read(&folder.join(format!("resources/{file}.json")))?;
@@ -99,6 +101,7 @@ fn summary(schema: &Value) -> Value {
     if let Some(members) = summary.as_object_mut() {
         members.retain(|_, value| ![json!([]), json!({}), json!(false)].contains(value));
     }
+    summary.sort_all_objects();
     summary
 }
 

@@ -10,6 +10,7 @@ use hearth_apigateway_shared::functions::{
 };
 use hearth_apigateway_shared::roles::assume_role;
 use hearth_aws_protocol::proxy::reply::{ApplicationFailure, ProxyResponse, json_response};
+use hearth_aws_protocol::validate::lower_camel;
 use hearth_kit::{CallError, Context, InvocationOutput};
 use http::header::{
     CONNECTION, CONTENT_LENGTH, HOST, HeaderName, HeaderValue, TRANSFER_ENCODING, UPGRADE,
@@ -262,7 +263,14 @@ async fn call_service_action(
     let members: Option<Map<String, Value>> = parameters
         .map(|(name, expression)| {
             let value = expand(expression, |name| request.variable(name))?;
-            Some((name.clone(), member(name, value)))
+            // The parameters of all actions are capitalized, unlike the members of Step Functions.
+            let name = if *service == "states" {
+                lower_camel(name)
+            } else {
+                name.clone()
+            };
+            let value = member(&name, value);
+            Some((name, value))
         })
         .collect();
     let Some(members) = members else {

@@ -14,7 +14,8 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::store::DocumentType;
+use hearth_core::store::{Blob, DocumentType};
+use hearth_kit::durable::EncryptedBlob;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -102,6 +103,9 @@ pub(super) struct ExecutionRecord {
     pub(super) ended: Option<u64>,
     /// The number of stored pages of the journal.
     pub(super) pages: u32,
+    /// The journal of a completed execution, after its pages have left the controllers' memory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) archive: Option<EncryptedBlob>,
     /// The id of the job (a message in the message log) that drives the execution. It is empty
     /// before the first job, and after the result was delivered to the receiver.
     pub(super) job: String,
@@ -134,6 +138,10 @@ pub(super) struct ExecutionTimes {
 
 impl DocumentType for ExecutionRecord {
     const KIND: &'static str = "lambda/durable-execution";
+
+    fn blobs(&self) -> Vec<Blob> {
+        self.archive.iter().map(|archive| archive.blob).collect()
+    }
 }
 
 impl ExecutionRecord {
@@ -248,6 +256,7 @@ impl ExecutionDraft {
             status: Status::Started,
             ended: None,
             pages: 0,
+            archive: None,
             job: String::new(),
             run: None,
             seen: 0,

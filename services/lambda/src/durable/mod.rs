@@ -33,12 +33,13 @@ use hearth_routing::Invoker;
 use start::Executions;
 pub use start::invoke;
 pub(crate) use start::{accept, check_unnamed};
-pub(crate) use store::ExecutionCache;
 
 use crate::errors::from_kit_error;
 use crate::part::lambda;
 
 const DAY_MS: u64 = 86_400_000;
+/// The time for which the journal of a completed execution stays in memory, for those who await it.
+const ARCHIVE_AFTER_MS: u64 = 60_000;
 
 /// A guard that removes the service from the invoke path when the gateway shuts down.
 struct InvokerRegistration(Arc<Invoker>);
@@ -55,29 +56,29 @@ pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
         let invoker = Arc::clone(&lambda(&cx).functions.invoker);
         invoker.set_durable(Some(Arc::new(Executions(cx.clone()))));
         let _served = InvokerRegistration(invoker);
-        jobs::work(&cx).await;
+        hearth_kit::durable::jobs::work::<jobs::JobKind>(&cx).await;
     })
 }
 
-/// Registers the timers and the retention of executions.
+/// Registers the store, the timers and the retention of executions.
 pub(crate) fn with_maintenance(service: Service) -> Service {
-    service
+    store::with_store(service)
         .with_timers::<ExecutionRecord>()
-        .with_periodic_task(|cx| Box::pin(delete_expired(cx)))
+        .with_periodic_task(|cx| Box::pin(retire_completed(cx)))
 }
 
-/// Deletes the executions that are older than their retention period.
-async fn delete_expired(cx: &Context) -> Result<(), ApiError> {
+/// Archives the journals of completed executions, and deletes the executions that are older than
+/// their retention period.
+async fn retire_completed(cx: &Context) -> Result<(), ApiError> {
     let now = cx.platform.unix_ms();
-    let mut expired = Vec::new();
+    let (mut expired, mut completed) = (Vec::new(), Vec::new());
     let visit = |found: StoredDocument<ExecutionRecord>| {
         let head = &found.value;
-        let retention_ms = u64::from(head.info.retention_days) * DAY_MS;
-        if head
-            .ended
-            .is_some_and(|at| at.saturating_add(retention_ms) <= now)
-        {
+        let age_ms = head.ended.map_or(0, |at| now.saturating_sub(at));
+        if age_ms >= u64::from(head.info.retention_days).max(1) * DAY_MS {
             expired.push(found);
+        } else if age_ms >= ARCHIVE_AFTER_MS && head.archive.is_none() {
+            completed.push(found);
         }
     };
     cx.each::<ExecutionRecord>("", visit)
@@ -85,6 +86,9 @@ async fn delete_expired(cx: &Context) -> Result<(), ApiError> {
         .map_err(from_kit_error)?;
     for found in expired {
         store::delete(cx, &found).await?;
+    }
+    for found in completed {
+        store::archive(cx, found).await?;
     }
     Ok(())
 }
