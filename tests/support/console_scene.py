@@ -61,6 +61,14 @@ def handler(event, context):
     context.wait(Duration.from_seconds(1), name="dry")
     return context.step(lambda _: {"parcel": "DE-4711"}, name="ship")
 """
+PRINT_STEPS = """
+def handler(event, context):
+    if event == "wrap":
+        raise LookupError("No gift paper is left")
+    if event == "ship":
+        raise ConnectionError("The carrier is closed")
+    return {"done": event}
+"""
 BROKEN_STACK = """
 Description: Monthly sales reports
 Resources:
@@ -153,6 +161,43 @@ def create_shop(cluster):
     )
 
 
+def create_workflow(cluster, name):
+    """Creates a function and a workflow with this name. An execution fails at "Ship", after two retries."""
+    function = create(cluster.client(), name, {"app.py": PRINT_STEPS}, Timeout=30)["FunctionArn"]
+
+    def scope(states):
+        return {"StartAt": next(iter(states)), "States": states}
+
+    def task(step, **fields):
+        call = {"FunctionName": function, "Payload": step}
+        return {"Type": "Task", "Resource": "arn:aws:states:::lambda:invoke", "Parameters": call, **fields}
+
+    def catch(target):
+        return [{"ErrorEquals": ["States.ALL"], "Next": target}]
+
+    scale = scope({"Scale": {"Type": "Task", "Resource": function, "End": True}})
+    photos = {"Each photo": {"Type": "Map", "ItemsPath": "$.photos", "ItemProcessor": scale, "End": True}}
+    box = {"Gift wrap": task("wrap", Catch=catch("Plain box"), End=True), "Plain box": {"Type": "Pass", "End": True}}
+    is_dry = {"Variable": "$.dry", "IsPresent": True, "Next": "Ship"}
+    states = {
+        "Prepare": {"Type": "Parallel", "Branches": [scope(photos), scope(box)], "Catch": catch("Refund")}
+        | {"ResultPath": None, "Next": "Dry"},
+        "Dry": {"Type": "Wait", "Seconds": 1, "Next": "Is it dry?"},
+        "Is it dry?": {"Type": "Choice", "Choices": [is_dry], "Default": "Turn over"},
+        "Turn over": {"Type": "Pass", "Result": True, "ResultPath": "$.dry", "Next": "Dry"},
+        "Ship": task("ship", Retry=[{"ErrorEquals": ["States.ALL"], "MaxAttempts": 2, "BackoffRate": 1}], Next="Done"),
+        "Done": {"Type": "Succeed"},
+        "Refund": {"Type": "Fail", "Error": "NotPrinted"},
+    }
+    return cluster.client(service="stepfunctions").create_state_machine(
+        name=name, definition=json.dumps(scope(states)), roleArn=create_role(cluster, "states", allow("lambda:*"))
+    )["stateMachineArn"]
+
+
+def execution_path(response):
+    return f"/ui/workflows/executions/{urllib.parse.quote(response['executionArn'], safe='')}"
+
+
 def order(client, number, receipt=False):
     """Orders prints. The role may not store receipts, so an order with one fails."""
     event = {"id": f"A-{1000 + number}", "paper": "matte", "copies": 1 + number % 7, "receipt": receipt}
@@ -169,6 +214,9 @@ def build(cluster, scratch, traffic_seconds=0):
     execution = invoke(client, "fulfil", {"id": "A-1000"}, DurableExecutionName="order-A-1000")[0][
         "DurableExecutionArn"
     ]
+    workflow = cluster.client(service="stepfunctions").start_execution(
+        stateMachineArn=create_workflow(cluster, "print-order"), name="A-1000", input='{"photos": ["beach", "dog"]}'
+    )
     for number in range(30):
         order(client, number, receipt=number % 13 == 9)
         invoke(client, "thumbnail:live", {"megapixels": number * 17 % 56})
@@ -193,6 +241,10 @@ def build(cluster, scratch, traffic_seconds=0):
         "function-logs": ("/ui/functions/checkout?tab=logs", "Order A-1042"),
         "function-configuration": ("/ui/functions/checkout?tab=configuration", "PAYMENT_KEY", "print-shop"),
         "function-versions": ("/ui/functions/thumbnail?tab=versions", "25% to version 2", "More memory"),
+        "workflows": ("/ui/workflows", "print-order", "Standard"),
+        "workflow": ("/ui/workflows/print-order", "A-1000", "Failed"),
+        "workflow-graph": ("/ui/workflows/print-order?tab=graph", "Each photo", "Is it dry?"),
+        "workflow-execution": (execution_path(workflow), "Task · Caught", "Attempt 3", "The carrier is closed"),
         "stacks": ("/ui/stacks", "Create complete", "Rollback complete"),
         "stack": ("/ui/stacks/album", "The album's page", "FailedUploads"),
         "stack-resources": ("/ui/stacks/album?tab=resources", "AWS::DynamoDB::Table"),

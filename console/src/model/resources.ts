@@ -5,20 +5,30 @@ import { paths } from "./paths";
 export interface Resource {
   service: string;
   name: string;
+  /** Set if the name does not identify the resource, as for the execution of a workflow. */
+  arn?: string;
 }
+
+/** Takes the ARN of a state machine or an execution. The child of a map run has `MACHINE/LABEL` there. */
+export const stateMachineName = (arn: string) => arn.split(/[:/]/)[6] ?? "";
 
 export function resourceOfArn(arn: string): Resource {
   const [prefix, , service = "", , , ...rest] = arn.split(":");
   if (prefix !== "arn") return { service: "", name: arn };
   const parts = rest.join("/").split("/").filter(Boolean);
   if (service === "execute-api") return { service: "apigateway", name: parts[0] ?? "" };
+  // An Express execution has no page, so its state machine stands for it.
+  if (service === "states")
+    return ["stateMachine", "express"].includes(parts[0] ?? "")
+      ? { service, name: stateMachineName(arn) }
+      : { service, name: parts.at(-1) ?? arn, arn };
   const index = service === "s3" ? 0 : ["lambda", "dynamodb", "kinesis", "apigateway"].includes(service) ? 1 : -1;
   return { service, name: parts.at(index) ?? arn };
 }
 
 export const nameOfArn = (arn = "") => resourceOfArn(arn).name;
 
-export function resourcePath({ service, name }: Resource): string | undefined {
+export function resourcePath({ service, name, arn }: Resource): string | undefined {
   if (!name || name.includes("*")) return undefined;
   switch (service) {
     case "lambda":
@@ -31,6 +41,9 @@ export function resourcePath({ service, name }: Resource): string | undefined {
       return paths.table(name);
     case "cloudformation":
       return paths.stack(name);
+    case "states":
+      if (!arn) return paths.workflow(name);
+      return arn.includes(":execution:") ? paths.workflowExecution(arn) : undefined;
     case "events":
       return paths.events("rules");
     case "scheduler":

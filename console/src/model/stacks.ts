@@ -10,6 +10,7 @@ const SERVICES = new Map([
   ["AWS::Kinesis::Stream", "kinesis"],
   ["AWS::Events::Rule", "events"],
   ["AWS::Scheduler::Schedule", "scheduler"],
+  ["AWS::StepFunctions::StateMachine", "states"],
   ["AWS::ApiGateway::RestApi", "apigateway"],
   ["AWS::ApiGatewayV2::Api", "apigateway"],
   ["AWS::CloudFormation::Stack", "cloudformation"],

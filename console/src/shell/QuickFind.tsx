@@ -3,18 +3,20 @@ import { useEffect, useRef, useState } from "react";
 import { navigate } from "wouter/use-browser-location";
 import { useStacks } from "@/api/cloudformation";
 import { useFunctions } from "@/api/lambda";
+import { useStateMachines } from "@/api/stepfunctions";
 import { paths } from "@/model/paths";
 
 const MAX_SUGGESTIONS = 20;
 const REQUEST_ID = /^[\da-f-]{36}$|=$/;
 
-/** Jumps to a function, a stack or an invocation. Ctrl+K focuses it. */
+/** Jumps to a function, a workflow, a stack or an invocation. Ctrl+K focuses it. */
 export function QuickFind() {
   const input = useRef<AutosuggestProps.Ref>(null);
   const [text, setText] = useState("");
   const wanted = text.trim();
   const functions = useFunctions(wanted !== "").data ?? [];
   const stacks = useStacks(wanted !== "").data ?? [];
+  const workflows = useStateMachines(wanted !== "").data ?? [];
   useEffect(() => {
     const onKeyDown = (event: KeyboardEvent) => {
       if (event.key !== "k" || !(event.ctrlKey || event.metaKey)) return;
@@ -37,6 +39,11 @@ export function QuickFind() {
       labelTag: "Function",
       value: paths.function(label),
     })),
+    ...matching(workflows.map((one) => one.name ?? "")).map((label) => ({
+      label,
+      labelTag: "Workflow",
+      value: paths.workflow(label),
+    })),
   ];
   const searchPath = REQUEST_ID.test(wanted)
     ? paths.invocation({ RequestId: wanted })
@@ -50,7 +57,7 @@ export function QuickFind() {
         filteringType="manual"
         ariaLabel="Quick find"
         clearAriaLabel="Clear"
-        placeholder="Find a function, stack or request ID (Ctrl+K)"
+        placeholder="Find a function, workflow, stack or request ID (Ctrl+K)"
         enteredTextLabel={(value) => `Find invocations with “${value}”`}
         onChange={({ detail }) => setText(detail.value)}
         onSelect={({ detail }) => {

@@ -9,6 +9,7 @@ import {
   ServerIcon,
   SquareFunctionIcon,
   SunIcon,
+  WorkflowIcon,
 } from "lucide-react";
 import { Suspense, useEffect, useRef } from "react";
 import { Link, useLocation } from "wouter";
@@ -27,6 +28,7 @@ const SECTIONS = [
   { label: "Home", href: paths.home, Icon: HouseIcon },
   { label: "Invocations", href: paths.invocations(), Icon: ActivityIcon },
   { label: "Functions", href: paths.functions, Icon: SquareFunctionIcon },
+  { label: "Workflows", href: paths.workflows, Icon: WorkflowIcon },
   { label: "Stacks", href: paths.stacks, Icon: LayersIcon },
   { label: "Queues and events", href: paths.events(), Icon: InboxIcon },
   { label: "Data", href: paths.data, Icon: DatabaseIcon },

@@ -3,7 +3,7 @@ import { sentenceCase } from "@/model/format";
 
 const TYPES: [RegExp, StatusIndicatorProps.Type][] = [
   [/fail|error|time|crash|memory|denied|unreachable/i, "error"],
-  [/rollback|throttled|draining|suspended/i, "warning"],
+  [/rollback|throttled|draining|suspended|caught/i, "warning"],
   [/progress|ing$/i, "in-progress"],
   [/^(succe|active|enabled|allowed|healthy)|complete/i, "success"],
 ];

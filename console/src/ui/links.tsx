@@ -13,6 +13,7 @@ import {
   SplitIcon,
   SquareFunctionIcon,
   TerminalIcon,
+  WorkflowIcon,
   type LucideIcon,
 } from "lucide-react";
 import type { ReactNode } from "react";
@@ -32,6 +33,7 @@ const SERVICES = new Map<string, { label: string; Icon: LucideIcon }>(
     s3: { label: "Bucket", Icon: ArchiveIcon },
     events: { label: "Rule", Icon: SplitIcon },
     scheduler: { label: "Schedule", Icon: ClockIcon },
+    states: { label: "Workflow", Icon: WorkflowIcon },
     dynamodb: { label: "Table", Icon: DatabaseIcon },
     kinesis: { label: "Stream", Icon: ActivityIcon },
     cloudformation: { label: "Stack", Icon: LayersIcon },

@@ -51,6 +51,7 @@ def test_an_empty_cluster_says_how_to_start(visitor, audit):
     for section, noun in {
         "invocations": "invocations",
         "functions": "functions",
+        "workflows": "workflows",
         "stacks": "stacks",
         "events": "queues",
         "data": "tables",
