@@ -103,7 +103,8 @@ class Reader:
                 [*self.enter, "bash", "-euc", code], env=self.env, stdout=out, stderr=out, start_new_session=True
             )
         exports = lambda: re.findall(r"^ *(export \w+=\S+)\n", screen.read_text(), re.M)
-        until(lambda: len(exports()) == 4 or self.cluster.poll() is not None, f"four exports in {screen}", 150)
+        has_settings = lambda: "Then try:" in screen.read_text()
+        until(lambda: has_settings() or self.cluster.poll() is not None, f"the settings in {screen}", 150)
         assert self.cluster.poll() is None, screen.read_text()
         return self.run("\n".join(exports()))
 

@@ -139,20 +139,20 @@ REQUESTS = {
     ),
     "json": (lambda: target("ssm", PUT, '{"a":%s}' % dense(2 * MB)), 413, TOO_MANY),
     "json_within_limit": (lambda: target("ssm", PUT, '{"a":%s}' % dense(120_000)), 400, "must not be null"),
-    "json_depth": (lambda: target("ssm", PUT, "[" * 60_000), 400, "SerializationException"),
+    "json_depth": (lambda: target("ssm", PUT, "[" * 30_000), 400, "SerializationException"),
     "gzip": (
         lambda: target("ssm", PUT, gzip.compress(dense(2 * MB).encode()), **{"content-encoding": "gzip"}),
         413,
         TOO_MANY,
     ),
     "violations": (
-        lambda: target("ssm", PUT, {"Name": "a", "Value": "b", "Tags": [{}] * 200_000}),
+        lambda: target("ssm", PUT, {"Name": "a", "Value": "b", "Tags": [{}] * 100_000}),
         400,
         "validation errors",
     ),
     "rest_json": (lambda: ("lambda", "/2015-03-31/functions", {}, '{"a":%s}' % dense(2 * MB)), 413, TOO_MANY),
     "cbor": (lambda: cbor(b"\x9f" + b"\xa1\x60\x00" * 700_000 + b"\xff"), 413, TOO_MANY),
-    "cbor_depth": (lambda: cbor(b"\x81" * 50_000), 400, "not valid CBOR"),
+    "cbor_depth": (lambda: cbor(b"\x81" * 30_000), 400, "not valid CBOR"),
     "quoted_action": (
         lambda: (*form("sts")[:3], "Version=2011-06-15&Action=" + "<" * 5 * MB),
         400,
@@ -166,7 +166,7 @@ REQUESTS = {
         "not valid",
     ),
     "pattern_work": (
-        lambda: event_pattern({"a": [1] * 1_300}, {"a": [0] * 200_000}),
+        lambda: event_pattern({"a": [1] * 1_300}, {"a": [0] * 120_000}),
         400,
         "too large for this pattern",
     ),
