@@ -187,7 +187,7 @@ impl Gateway {
 }
 
 /// Starts a gateway. Its ports are open when this returns. The gateway is ready (`/readyz`) when it
-/// has the catalog and a worker.
+/// has the catalog, and reaches a worker if the cluster has any.
 pub async fn start(mut options: Options, node_env: NodeEnv) -> Result<Gateway, StartError> {
     options.validate().map_err(StartError::Options)?;
     let on_storage_node = options.storage.fill(&mut options.endpoints);

@@ -328,7 +328,8 @@ fn can_serve(cluster: &ClusterPlan, ready: &[bool]) -> bool {
     count(Role::Controller) > controllers / 2 && count(Role::Worker) > 0 && count(Role::Gateway) > 0
 }
 
-/// Whether a node's `/readyz` returns success in time.
+/// Whether a node's `/readyz` returns success in time. A gateway must also know of a worker, so that
+/// the first invocation does not have to wait.
 // Harmless: a starting node does not respond, and one that never does is reported by name.
 async fn is_ready(node: &PlannedNode) -> bool {
     let ask = async {
@@ -337,8 +338,8 @@ async fn is_ready(node: &PlannedNode) -> bool {
             Client::builder(TokioExecutor::new()).build_http();
         let response = client.get(uri).await.ok()?;
         let ok = response.status().is_success();
-        let _ = response.into_body().collect().await;
-        Some(ok)
+        let body = response.into_body().collect().await.ok()?.to_bytes();
+        Some(ok && !String::from_utf8_lossy(&body).contains("0 of 0 workers"))
     };
     tokio::time::timeout(REQUEST_DEADLINE, ask)
         .await

@@ -134,14 +134,18 @@ impl Invoker {
             .filter(|id| !named(*id))
             .collect();
         removed.into_iter().for_each(|id| self.unlist_worker(id));
+        self.on_connections_changed();
     }
 
-    /// Reports the number of open streams to the health check.
+    /// Reports the number of open streams to the health check. A gateway that reaches none of the
+    /// workers is not ready, because another one may reach them. In a cluster without workers it is
+    /// ready, because most APIs need none.
     pub(super) fn on_connections_changed(&self) {
         let workers = self.workers.load();
         let up = workers.iter().filter(|w| w.tables.is_connected()).count();
         let reason = format!("{up} of {} workers connected", workers.len());
-        self.parts.health.set_ready("workers", up > 0, reason);
+        let is_ready = up > 0 || workers.is_empty();
+        self.parts.health.set_ready("workers", is_ready, reason);
         self.parts
             .metrics
             .worker_streams
