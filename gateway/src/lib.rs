@@ -173,10 +173,10 @@ impl Gateway {
         self.drain.drain_for_shutdown(self.grace).await;
         self.serving.cancel();
         // Connections close themselves at the shutdown timeout, so wait slightly longer than that.
-        // Background work without a client gets a shorter wait.
+        // Asynchronous invocations and batches get the same time, or they would run twice.
         let limit = self.limit + SHUTDOWN_SLACK;
         let served = tokio::time::timeout(limit, self.served.cancelled());
-        let worked = tokio::time::timeout(SHUTDOWN_SLACK, self.worked.cancelled());
+        let worked = tokio::time::timeout(limit, self.worked.cancelled());
         // Harmless: what is still running is cancelled next, and reported if it does not exit.
         let _ = tokio::join!(served, worked);
         self.shutdown.start();
