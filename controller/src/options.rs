@@ -176,6 +176,9 @@ pub struct WorkerOptions {
     pub margin: HumanDuration,
     /// Time without a heartbeat after which gateways treat a worker as removed. Default 2s.
     pub silent_after: HumanDuration,
+    /// Time without a heartbeat after which a worker that holds no permits is removed from the
+    /// cluster. It joins again at its next start. Default 0s: only `hearth forget` removes workers.
+    pub forget_after: HumanDuration,
 }
 
 /// Settings of a controller for IAM.
@@ -323,6 +326,7 @@ impl Default for WorkerOptions {
             lease: HumanDuration::from_millis(limits::WORKER_LEASE_MS),
             margin: HumanDuration::from_secs(2),
             silent_after: HumanDuration::from_secs(2),
+            forget_after: HumanDuration::from_secs(0),
         }
     }
 }

@@ -470,6 +470,7 @@ impl ControllerComponents {
             options: LeaderOptions {
                 timing,
                 silent_after_ms: workers.silent_after.as_millis(),
+                forget_after_ms: workers.forget_after.as_millis(),
             },
             region: self.options.region.clone(),
             accounts: self.options.accounts,

@@ -123,6 +123,7 @@ fn growth_of<'a>(command: &'a Command, documents: &Documents) -> Vec<StateGrowth
         | Command::RegisterWorker { .. }
         | Command::SetWorkerHealth { .. }
         | Command::ForgetWorker { .. }
+        | Command::ForgetSilentWorker { .. }
         | Command::BeginTerm { .. }
         | Command::ChangeGrants { .. }
         | Command::CreateJoinToken { .. }

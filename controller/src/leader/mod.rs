@@ -48,6 +48,8 @@ pub(crate) struct LeaderOptions {
     pub(crate) timing: PermitTiming,
     /// The silence after which a worker is shown as unreachable, milliseconds.
     pub(crate) silent_after_ms: u64,
+    /// The silence after which a worker is forgotten, milliseconds. 0 is never.
+    pub(crate) forget_after_ms: u64,
 }
 
 /// An event for the leader's task.

@@ -462,11 +462,42 @@ impl LeaderTerm {
                 self.note_health(id, incarnation, false, draining, now);
             }
         }
+        self.forget_silent_workers(now);
         self.deps
             .metrics
             .workers
             .set(i64::try_from(self.sessions.len()).unwrap_or(i64::MAX));
         next_ms
+    }
+
+    /// Removes the workers that have been silent for `forget_after_ms`.
+    fn forget_silent_workers(&mut self, now: MonotonicMs) {
+        let limit_ms = self.deps.options.forget_after_ms;
+        if limit_ms == 0 {
+            return;
+        }
+        let is_overdue = |id: &NodeId| {
+            let heard = self.sessions.last_heard.get(id);
+            now.since(heard.copied().unwrap_or(self.elected.at)) > limit_ms
+        };
+        let absent: Vec<_> = self.deps.consensus.read(|m| {
+            let workers = m.state().nodes.workers().filter(|(id, _)| is_overdue(id));
+            workers
+                .map(|(id, worker)| (id, worker.registration.incarnation))
+                .filter(|(id, incarnation)| m.state().is_worker_absent(*id, *incarnation))
+                .collect()
+        });
+        for (worker, incarnation) in absent {
+            tracing::info!(%worker, "a silent worker is removed from the cluster");
+            let command = Command::ForgetSilentWorker {
+                worker,
+                incarnation,
+            };
+            self.propose(&command, |result| TaskResult::Proposed {
+                what: "removal of a worker",
+                result,
+            });
+        }
     }
 
     fn note_health(

@@ -167,6 +167,13 @@ pub enum Command {
     },
     /// Removes a worker that the operator declared dead.
     ForgetWorker { worker: NodeId },
+    /// Removes a worker that has been silent for long. It has no effect if the worker has returned
+    /// since, or holds permits.
+    ForgetSilentWorker {
+        worker: NodeId,
+        /// The worker's incarnation that is silent.
+        incarnation: Incarnation,
+    },
     /// Starts a leader's term, after which grant changes proposed by earlier leaders are ignored.
     /// Without this command, a deposed leader could forward a command that reclaims a silent
     /// worker's permits, although the new leader has heard from that worker in the meantime.

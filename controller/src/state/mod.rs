@@ -162,6 +162,10 @@ impl State {
             } => Ok(self.register_worker(index, *worker, registration)),
             Command::SetWorkerHealth { .. } => Ok(self.set_worker_health(command)),
             Command::ForgetWorker { worker } => Ok(self.forget_worker(index, *worker)),
+            Command::ForgetSilentWorker {
+                worker,
+                incarnation,
+            } => Ok(self.forget_silent_worker(index, *worker, *incarnation)),
             Command::BeginTerm { term } => Ok(self.begin_term(*term)),
             Command::ChangeGrants { term, changes } if *term == self.leader_term => {
                 Ok(self.change_grants(index, changes))

@@ -177,6 +177,37 @@ impl State {
         (Reply::Done, vec![effect])
     }
 
+    /// Whether this incarnation of a worker is unreachable and holds no permits, so that no
+    /// invocation can be running on it.
+    pub(crate) fn is_worker_absent(&self, id: NodeId, incarnation: Incarnation) -> bool {
+        let table = &self.grants.table;
+        let worker = self.nodes.worker(id);
+        worker.is_some_and(|w| !w.reachable && w.registration.incarnation == incarnation)
+            && table
+                .pools()
+                .all(|(pool, _)| table.granted(id, pool).is_none())
+    }
+
+    pub(super) fn forget_silent_worker(
+        &mut self,
+        index: u64,
+        id: NodeId,
+        incarnation: Incarnation,
+    ) -> ApplyOutcome {
+        if !self.is_worker_absent(id, incarnation) {
+            return done();
+        }
+        // The operator's requests still apply if the worker returns.
+        let is_draining = self.nodes.is_drain_requested(ClusterRole::Worker, id);
+        let approved = self.nodes.approved.remove(&id);
+        let outcome = self.forget_worker(index, id);
+        self.nodes.set_drain(ClusterRole::Worker, id, is_draining);
+        self.nodes
+            .approved
+            .extend(approved.map(|labels| (id, labels)));
+        outcome
+    }
+
     /// Removes the old cluster's nodes from a state that was restored from a backup. The workers
     /// are forgotten, which frees their permits, and they cannot rejoin with the same incarnation.
     /// Functions and limits are kept. No log command calls this.
@@ -194,6 +225,8 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::command::Command;
+    use crate::state::tests;
 
     const WORKER: NodeId = NodeId(1);
 
@@ -228,6 +261,34 @@ mod tests {
         register(&mut nodes, labels("a", arm));
         register(&mut nodes, labels("b", arm));
         assert!(!nodes.accepts_labels(WORKER, &labels("a", arm), None));
+    }
+
+    #[test]
+    fn a_worker_that_has_returned_is_not_forgotten() {
+        let forget = |incarnation| Command::ForgetSilentWorker {
+            worker: WORKER,
+            incarnation: Incarnation(incarnation),
+        };
+        let silence = Command::SetWorkerHealth {
+            worker: WORKER,
+            incarnation: Incarnation(2),
+            reachable: false,
+            draining: false,
+        };
+        let mut state = State::default();
+        state.nodes.set_drain(ClusterRole::Worker, WORKER, true);
+        for (index, command, is_known) in [
+            (1, tests::register(WORKER.0, 2), true),
+            (2, forget(2), true),
+            (3, silence, true),
+            (4, forget(1), true),
+            (5, forget(2), false),
+            (6, tests::register(WORKER.0, 3), true),
+        ] {
+            state.apply(index, &command);
+            assert_eq!(state.nodes.worker(WORKER).is_some(), is_known, "{index}");
+        }
+        assert!(state.nodes.is_drain_requested(ClusterRole::Worker, WORKER));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearth_core::control::ControlRequest;
+use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_core::function::{State, UpdateStatus};
 use hearth_core::ids::PoolKey;
 use hearth_node::clock::{Clock, SystemClock};
@@ -429,4 +429,32 @@ async fn readiness_and_metrics_tell_of_consensus() {
     .await;
     let page = cluster.admin_page(1, "/metrics").await;
     assert!(page.contains("hearth_raft_is_leader 1"), "{page}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_silent_worker_is_forgotten_unless_it_holds_permits() {
+    let cluster = Cluster::start_with(1, |options| {
+        options.workers.silent_after = HumanDuration::from_millis(400);
+        options.workers.forget_after = HumanDuration::from_secs(2);
+    })
+    .await;
+    let busy = ScriptedWorker::start(&cluster, 11, 1).await;
+    create_reserved(&cluster, "f", 1).await;
+    request_until_granted(&cluster, &busy, 1).await;
+    drop(busy);
+    drop(ScriptedWorker::start(&cluster, 12, 1).await);
+    let workers = async || {
+        let reply = cluster.execute(1, &ControlRequest::ClusterStatus).await;
+        let Ok(ControlReply::Cluster(summary)) = reply else {
+            panic!("{reply:?}");
+        };
+        let workers = summary.nodes.iter().filter(|node| node.role == "worker");
+        Vec::from_iter(workers.map(|node| node.id))
+    };
+    until("the removal of the idle worker", async || {
+        (workers().await == [11]).then_some(())
+    })
+    .await;
+    let _returned = ScriptedWorker::start(&cluster, 12, 2).await;
+    assert_eq!(workers().await, [11, 12]);
 }
