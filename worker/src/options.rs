@@ -377,6 +377,14 @@ impl Options {
                 "access_points",
                 "needs ARNs with an account and absolute directories; uid and gid must not be 0, or be set with all_squash",
             ),
+            (
+                (self.network.cluster_domain.split_terminator('.')).all(|label| {
+                    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
+                    !label.is_empty() && label.bytes().all(is_plain)
+                }) && !self.network.cluster_domain.ends_with('.'),
+                "network.cluster_domain",
+                "must be a domain such as cluster.local, without a last dot",
+            ),
             (self.memory_mib != Some(0), "memory_mib", "must not be 0"),
             (
                 (1.0..=100.0).contains(&self.memory_overcommit),

@@ -12,7 +12,8 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use hearth_core::names::{ClusterNames, is_under};
 use hickory_proto::op::{Message, MessageType, Metadata, OpCode, ResponseCode};
-use hickory_proto::rr::{RData, Record, RecordType};
+use hickory_proto::rr::rdata::CNAME;
+use hickory_proto::rr::{Name, RData, Record, RecordType};
 use nix::sched::{CloneFlags, setns};
 use socket2::{Domain, Socket, Type};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -49,6 +50,8 @@ pub enum Resolution {
     Local(Vec<IpAddr>),
     /// The upstream servers know the name.
     Forward,
+    /// The name is an alias of this one, which the upstream servers know.
+    Alias(String),
     /// This server is not responsible for the name.
     Refuse,
 }
@@ -129,6 +132,26 @@ impl Upstream {
             failure = Some(response);
         }
         failure
+    }
+
+    /// Queries the name `target` in place of that of `request`. The response begins with a CNAME
+    /// record from the one to the other.
+    // Harmless: `None` becomes the response code SERVFAIL.
+    async fn query_alias(&self, request: &[u8], target: &str, can_stream: bool) -> Option<Vec<u8>> {
+        let target = Name::from_ascii(format!("{target}.")).ok()?;
+        let mut request = Message::from_vec(request).ok()?;
+        let queries = request.queries.clone();
+        let alias = std::mem::replace(&mut request.queries.first_mut()?.name, target.clone());
+        let response = self.query(&request.to_vec().ok()?, can_stream).await?;
+        let mut response = Message::from_vec(&response).ok()?;
+        response.queries = queries;
+        let record = Record::from_rdata(alias, TTL_S, RData::CNAME(CNAME(target)));
+        response.answers.insert(0, record);
+        let bytes = response.to_vec().ok()?;
+        if can_stream || bytes.len() <= usize::from(request.max_payload()) {
+            return Some(bytes);
+        }
+        response.truncate().to_vec().ok()
     }
 
     async fn exchange(
@@ -214,7 +237,7 @@ impl DnsServer {
                     let Ok((_, client)) = self.udp.try_recv_buf_from(&mut request) else {
                         continue;
                     };
-                    let is_forwarded = matches!(local_response(&request, resolve), Some((_, Resolution::Forward)));
+                    let is_forwarded = matches!(local_response(&request, resolve), Some((_, Resolution::Forward | Resolution::Alias(_))));
                     let responding = async move {
                         if let Some(response) = self.respond(&request, resolve, false).await {
                             // A client that has gone away needs no response.
@@ -260,15 +283,15 @@ impl DnsServer {
         resolve: &(dyn Fn(&str) -> Resolution + Sync),
         can_stream: bool,
     ) -> Option<Vec<u8>> {
-        let (mut response, resolution) = local_response(request, resolve)?;
-        if resolution == Resolution::Forward {
-            if let Some(forwarded) = self.upstream.query(request, can_stream).await {
-                return Some(forwarded);
-            }
-            response.metadata.response_code = ResponseCode::ServFail;
-        }
+        let (response, resolution) = local_response(request, resolve)?;
+        let upstream = &self.upstream;
+        let forwarded = match resolution {
+            Resolution::Forward => upstream.query(request, can_stream).await,
+            Resolution::Alias(target) => upstream.query_alias(request, &target, can_stream).await,
+            Resolution::Local(_) | Resolution::Refuse => None,
+        };
         // Harmless: the message is built from a parsed query, and without a response the client retries.
-        response.to_vec().ok()
+        forwarded.or_else(|| response.to_vec().ok())
     }
 }
 
@@ -306,7 +329,10 @@ fn local_response(
             response.add_answers(records.map(record));
         }
         Resolution::Refuse => response.metadata.response_code = ResponseCode::Refused,
-        Resolution::Forward => {}
+        // This response is sent only if no upstream server has one.
+        Resolution::Forward | Resolution::Alias(_) => {
+            response.metadata.response_code = ResponseCode::ServFail;
+        }
     }
     Some((response, resolution))
 }
@@ -386,5 +412,33 @@ mod tests {
                 assert_eq!((response.metadata.response_code, found), (code, address));
             }
         }
+    }
+
+    #[tokio::test]
+    async fn an_alias_has_the_records_of_its_target() {
+        let [remote, _] = start(Vec::new(), |name| match name {
+            "db.svc.cluster.test" => Resolution::Local(vec![REMOTE]),
+            _ => Resolution::Refuse,
+        })
+        .await;
+        let alias = |name: &str| Resolution::Alias(format!("{name}.cluster.test"));
+        let [udp, _] = start(vec![remote], alias).await;
+        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let request = query("db.svc.", RecordType::A);
+        socket.send_to(&request, udp).await.unwrap();
+        let mut datagram = Vec::with_capacity(DATAGRAM_MAX_BYTES);
+        socket.recv_buf(&mut datagram).await.unwrap();
+        let (request, response) = (Message::from_vec(&request), Message::from_vec(&datagram));
+        let (request, response) = (request.unwrap(), response.unwrap());
+        assert_eq!(response.metadata.id, request.metadata.id);
+        assert_eq!(response.queries, request.queries);
+        let record = |one: &Record| format!("{} {}", one.name, one.data);
+        assert_eq!(
+            Vec::from_iter(response.answers.iter().map(record)),
+            [
+                "db.svc. db.svc.cluster.test.",
+                "db.svc.cluster.test. 192.0.2.2"
+            ]
+        );
     }
 }

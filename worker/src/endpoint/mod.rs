@@ -27,6 +27,7 @@ use std::time::Duration;
 pub(crate) use gateways::GatewayRegistration;
 use gateways::{GatewayPort, Gateways};
 use hearth_core::ids::AccountId;
+use hearth_core::names::is_under;
 use hearth_core::names::{ClusterNames, EndpointInfo};
 use hearth_link::Transport;
 use hearth_link::idle::{self, IDLE_AFTER, IdleState};
@@ -86,6 +87,8 @@ pub(crate) struct Endpoint {
     /// Whether a sandbox may treat the IP address in the cluster's URL as its own. It may not if the
     /// operator allows destinations, which may be at that address.
     may_claim_ip: bool,
+    /// The option `network.cluster_domain`.
+    cluster_domain: String,
     settings: watch::Sender<ClusterSettings>,
     /// The directory for the trust stores of packs. `None` if sandboxes need no trust stores.
     trust_dir: Option<PathBuf>,
@@ -110,6 +113,7 @@ impl Endpoint {
         let needs_trust = runs_programs && url != EndpointUrl::Off;
         Arc::new(Self {
             may_claim_ip: options.network.allow.is_empty(),
+            cluster_domain: options.network.cluster_domain.clone(),
             settings: watch::Sender::new(ClusterSettings {
                 sdk: SdkEndpoints::new(&url, None, false),
                 ..ClusterSettings::default()
@@ -213,15 +217,25 @@ impl Endpoint {
 
     /// Serves the DNS queries of one sandbox, until the future is dropped.
     pub(crate) async fn serve_dns(&self, server: Option<DnsServer>) {
-        let resolve = |host: &str| match self.url {
+        if let Some(server) = server {
+            server.serve(&|host| self.resolve(host)).await;
+        }
+    }
+
+    fn resolve(&self, host: &str) -> Resolution {
+        let resolution = match self.url {
             EndpointUrl::Off => Resolution::Forward,
             EndpointUrl::Auto | EndpointUrl::Url(_) => {
                 Resolution::for_client(&self.settings.borrow().names, host, Ipv4Addr::LOCALHOST)
             }
         };
-        if let Some(server) = server {
-            server.serve(&resolve).await;
+        // A search list in `resolv.conf` would add queries for all other names, and musl ignores it
+        // for names with dots.
+        let is_service = !self.cluster_domain.is_empty() && is_under(host, "svc");
+        if is_service && resolution == Resolution::Forward {
+            return Resolution::Alias(format!("{host}.{}", self.cluster_domain));
         }
+        resolution
     }
 
     /// Relays the connections of one sandbox until its listener closes. Dropping the future closes

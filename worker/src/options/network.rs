@@ -70,6 +70,9 @@ pub struct NetworkOptions {
     pub mode: NetworkMode,
     /// The name servers of functions.
     pub dns: Vec<Ipv4Addr>,
+    /// The DNS domain of a Kubernetes cluster, below which names that end in `.svc` are resolved.
+    /// Empty outside of Kubernetes.
+    pub cluster_domain: String,
     /// Destinations that functions can reach even if they are in `deny`.
     pub allow: Vec<Destination>,
     /// Destinations that functions cannot reach.
@@ -85,6 +88,7 @@ impl Default for NetworkOptions {
         Self {
             mode: NetworkMode::Auto,
             dns: Vec::new(),
+            cluster_domain: String::new(),
             allow: Vec::new(),
             deny: Vec::new(),
             bandwidth: HumanSize::from_mib(75),
@@ -123,6 +127,8 @@ macro_rules! network_sample {
 mode = "auto"
 # Name servers, IPv4. Empty: those that the host has when the worker starts.
 dns = []
+# The DNS domain of a Kubernetes cluster, such as "cluster.local". With it, functions can resolve NAME.NAMESPACE.svc.
+cluster_domain = ""
 # The destinations that functions may reach, even if they are denied below or by default. Each is an
 # address, a network or one port of them, such as "10.0.0.5:5432". Denied by default: this host,
 # other sandboxes, loopback, link-local and metadata addresses.
