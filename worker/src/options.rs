@@ -86,6 +86,9 @@ pub struct Options {
     /// Whether the worker runs on a host without cgroups. Memory and CPU limits are not enforced
     /// there, so this is for development. Default false.
     pub allow_no_cgroups: bool,
+    /// Whether the worker manages the cgroup that it is started in, and keeps its sandboxes there.
+    /// It applies to cgroup v2. Default false.
+    pub delegated_cgroup: bool,
     /// Whether a gateway in the same process sends invocations through memory,
     /// after it has authenticated over the network. Default true.
     pub local_links: bool,
@@ -151,6 +154,7 @@ impl Default for Options {
             init_timeout: HumanDuration::from_millis(INIT_TIMEOUT_MS),
             freeze_after: HumanDuration::from_millis(50),
             allow_no_cgroups: false,
+            delegated_cgroup: false,
             local_links: true,
             region: "us-east-1".into(),
             lease: HumanDuration::from_millis(WORKER_LEASE_MS),
@@ -215,6 +219,9 @@ init_timeout = "10s"
 freeze_after = "50ms"
 # Work on a host without cgroups, where limits of memory and CPU are not enforced: for development.
 allow_no_cgroups = false
+# With cgroup v2: true keeps sandboxes in the worker's own cgroup, so that its limits and metrics include them. That needs a container
+# or a systemd unit with Delegate=yes. `hearth init`, `hearth join` and the chart set it. false: they are below the root cgroup.
+delegated_cgroup = false
 # A gateway in the same process sends invocations through memory. false: over TLS, like any other.
 local_links = true
 # The value of AWS_REGION in functions.

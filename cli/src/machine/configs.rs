@@ -132,6 +132,7 @@ fn worker_options(machine: &Machine, memory_mib: u64) -> Table {
         runtimes_dir = DEFAULT_RUNTIMES_DIR
         memory_mib = (i64::try_from(memory_mib - reserved).unwrap_or(i64::MAX))
         drain_timeout = "15m"
+        delegated_cgroup = true
         [network]
         deny = []
     }

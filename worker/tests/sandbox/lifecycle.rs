@@ -36,7 +36,7 @@ mod tests {
         } else {
             Path::new("/sys/fs/cgroup")
         };
-        root.to_owned()
+        root.join(crate::support::delegated_cgroup().unwrap_or_default())
     }
 
     #[tokio::test]

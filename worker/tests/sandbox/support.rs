@@ -53,7 +53,13 @@ pub(crate) fn config(worker_id: &str) -> NativeConfig {
     config.state_dir = std::env::temp_dir().join(worker_id);
     // Use a tmpfs for `/tmp`, because disk images are covered by a separate test.
     config.scratch_dir = None;
+    config.is_cgroup_delegated = delegated_cgroup().is_some();
     config
+}
+
+/// Returns the cgroup that `scripts/v2/tests` has delegated to the tests, relative to the root.
+pub(crate) fn delegated_cgroup() -> Option<PathBuf> {
+    std::env::var_os("HEARTH_TEST_CGROUP").map(PathBuf::from)
 }
 
 /// A driver, and a directory tree that serves as a runtime pack.
@@ -198,6 +204,7 @@ pub(crate) fn groups(worker_id: &str) -> Vec<PathBuf> {
     for controller in ["memory", "cpu", "pids", "freezer", "unified", "."] {
         let base = Path::new("/sys/fs/cgroup")
             .join(controller)
+            .join(delegated_cgroup().unwrap_or_default())
             .join("hearth")
             .join(worker_id);
         if let Ok(entries) = std::fs::read_dir(base) {

@@ -64,6 +64,8 @@ pub struct NativeConfig {
     /// Whether the driver runs without memory, process and CPU limits on a host without cgroups.
     /// For development only. Default false.
     pub allow_no_cgroups: bool,
+    /// Whether sandboxes are below the cgroup of this process, with cgroup v2. Default false.
+    pub is_cgroup_delegated: bool,
     /// The root of the pack with CRIU, which may be installed later. Without it there are no
     /// snapshots. Default `None`.
     pub criu_root: Option<PathBuf>,
@@ -85,6 +87,7 @@ impl NativeConfig {
             scratch_dir: Some(Path::new("/var/lib/hearth").join(worker_id).join("scratch")),
             scratch_pool: 4,
             allow_no_cgroups: false,
+            is_cgroup_delegated: false,
             criu_root: None,
         }
     }

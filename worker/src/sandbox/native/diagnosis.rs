@@ -62,7 +62,7 @@ pub(super) fn diagnose(no_cgroups: Option<&str>, allow_no_cgroups: bool) -> Vec<
 /// directories, and removes them.
 #[must_use]
 pub fn diagnose_host(worker_id: &str) -> Vec<Diagnosis> {
-    let hierarchy = cgroup::detect(worker_id).map(|hierarchy| hierarchy.retire());
+    let hierarchy = cgroup::detect(worker_id, false).map(|hierarchy| hierarchy.retire());
     diagnose(hierarchy.err().as_deref(), false)
 }
 

@@ -88,7 +88,7 @@ impl NativeDriver {
     /// [`DriverError::Unsupported`] with the first fatal diagnosis, or the step that failed.
     pub async fn open(config: NativeConfig) -> Result<Self, DriverError> {
         config.validate()?;
-        let hierarchy = cgroup::detect(&config.worker_id);
+        let hierarchy = cgroup::detect(&config.worker_id, config.is_cgroup_delegated);
         let mut diagnoses = diagnose(
             hierarchy.as_ref().err().map(String::as_str),
             config.allow_no_cgroups,

@@ -1,7 +1,8 @@
 //! Control groups: memory, process and CPU limits, and the freezer.
 //!
-//! Each sandbox has one cgroup below `hearth/<worker id>` in each hierarchy. A cgroup is used only
-//! once, so its counters are those of one sandbox. A host enforces the limits with either cgroup v1
+//! Each sandbox has one cgroup below `hearth/<worker id>` in each hierarchy. With cgroup v2, that
+//! directory is in the worker's own cgroup if that is delegated to it, and else in the root.
+//! A cgroup is used only once, so its counters are those of one sandbox. A host enforces the limits with either cgroup v1
 //! or v2, and the trait hides the difference. The v2 freezer is used in both cases.
 //!
 //! Processes are never moved from outside through `cgroup.procs`, because that waits for an RCU
@@ -151,10 +152,11 @@ pub trait Cgroup: Debug + Send + Sync {
 }
 
 /// Finds and prepares the worker's directories in the hierarchies of this host.
+/// `is_delegated` says that this process may manage the cgroup that it runs in.
 ///
 /// # Errors
 /// A line for the operator that names the missing feature.
-pub fn detect(worker_id: &str) -> Result<Box<dyn CgroupHierarchy>, String> {
+pub fn detect(worker_id: &str, is_delegated: bool) -> Result<Box<dyn CgroupHierarchy>, String> {
     let text = fs::read_to_string("/proc/self/mountinfo")
         .map_err(|error| format!("read mountinfo: {error}"))?;
     let mounts = CgroupMounts::parse(&text);
@@ -171,10 +173,15 @@ pub fn detect(worker_id: &str) -> Result<Box<dyn CgroupHierarchy>, String> {
                 .iter()
                 .all(|c| has.iter().any(|h| h == c)) =>
         {
-            let hierarchy = v2::HierarchyV2::with_limits(&root, &below);
+            let parent = if is_delegated {
+                v2::own_cgroup().map_err(|error| format!("read /proc/self/cgroup: {error}"))?
+            } else {
+                PathBuf::new()
+            };
+            let hierarchy = v2::HierarchyV2::with_limits(&root, &parent, &below);
             hierarchy
                 .map(|found| Box::new(found) as _)
-                .map_err(|error| unwritable(&root, &error))
+                .map_err(|error| unwritable(&root.join(parent), &error))
         }
         (unified, _) => {
             let hierarchy = v1::HierarchyV1::open(&mounts.v1, unified.as_deref(), &below)?;
@@ -204,7 +211,7 @@ pub(super) fn mount_only_hierarchies() -> Vec<(&'static str, PathBuf)> {
 
 fn unwritable(root: &Path, error: &io::Error) -> String {
     format!(
-        "cgroups at {} are not writable ({error}): run as root, with the cgroup tree delegated",
+        "cgroups at {} are not writable ({error}): run as root, with the controllers memory, pids and cpu delegated (systemd: Delegate=yes)",
         root.display()
     )
 }

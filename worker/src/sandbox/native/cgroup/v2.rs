@@ -22,14 +22,17 @@ use crate::sandbox::sys::mount::{ATTR_NODEV, ATTR_NOEXEC, ATTR_NOSUID, new_file_
 #[derive(Debug)]
 pub(super) struct HierarchyV2 {
     base: PathBuf,
+    /// The cgroup that has the directory `hearth`, relative to the root of the hierarchy.
+    parent: PathBuf,
     /// The worker's own mount of the cgroup v2 hierarchy, if the host has not mounted it. It is
     /// released when this process exits.
     _mount: Option<OwnedFd>,
 }
 
 impl HierarchyV2 {
-    /// Opens the worker's directory and enables the controllers in it.
-    pub(super) fn with_limits(root: &Path, below: &Path) -> io::Result<Self> {
+    /// Opens the worker's directory `below` in the cgroup `parent`, and enables the controllers in it.
+    pub(super) fn with_limits(mount: &Path, parent: &Path, below: &Path) -> io::Result<Self> {
+        let root = &mount.join(parent);
         let base = root.join(below);
         fs::create_dir_all(&base)?;
         // A controller is available to the sandboxes' cgroups only if it is enabled in all their
@@ -40,14 +43,22 @@ impl HierarchyV2 {
             level.push(part);
             write(&level, "cgroup.subtree_control", CONTROLLERS)?;
         }
-        Ok(Self { base, _mount: None })
+        Ok(Self {
+            base,
+            parent: parent.to_owned(),
+            _mount: None,
+        })
     }
 
     /// Opens the worker's directory for freezing and killing only.
     pub(super) fn without_limits(root: &Path, below: &Path) -> io::Result<Self> {
         let base = root.join(below);
         fs::create_dir_all(&base)?;
-        Ok(Self { base, _mount: None })
+        Ok(Self {
+            base,
+            parent: PathBuf::new(),
+            _mount: None,
+        })
     }
 
     /// Does the same as [`Self::without_limits`] where the hierarchy is not mounted. Most
@@ -66,11 +77,28 @@ impl HierarchyV2 {
     pub(super) fn create_group(&self, name: &str) -> io::Result<CgroupV2> {
         let path = self.base.join(name);
         create_directory(&path)?;
+        let below = cgroup_path(&path);
+        let parts = self.parent.iter().chain(below.iter().skip(1));
         Ok(CgroupV2 {
+            oci_path: Path::new("/").join(PathBuf::from_iter(parts)),
             path,
             freezer: OnceLock::new(),
         })
     }
+}
+
+/// Returns the cgroup in which this process was started, relative to the root of the hierarchy.
+pub(super) fn own_cgroup() -> io::Result<PathBuf> {
+    let text = fs::read_to_string("/proc/self/cgroup")?;
+    parse_own_cgroup(&text).ok_or_else(|| io::Error::other("it has no cgroup of this namespace"))
+}
+
+/// Parses the line `0::/PATH` (cgroups(7)). A path outside the cgroup namespace begins with `..`.
+fn parse_own_cgroup(text: &str) -> Option<PathBuf> {
+    let path = Path::new(text.lines().find_map(|line| line.strip_prefix("0::/"))?);
+    let has_moved = path.ends_with(OWN_PROCESSES);
+    let path = path.parent().filter(|_| has_moved).unwrap_or(path);
+    (!path.starts_with("..")).then(|| path.to_owned())
 }
 
 /// Returns a detached mount of the hierarchy.
@@ -91,8 +119,8 @@ fn detached_mount() -> io::Result<OwnedFd> {
 /// The controllers that are enabled for the groups below.
 const CONTROLLERS: &str = "+memory +pids +cpu";
 
-/// The name of the cgroup into which a container's own processes are moved, so that controllers can
-/// be enabled in the container's root cgroup.
+/// The name of the cgroup into which the processes of a container or a systemd unit are moved, so
+/// that controllers can be enabled in its cgroup.
 const OWN_PROCESSES: &str = "hearth.own";
 
 /// The maximum number of passes for moving processes out of the root cgroup. Another pass is
@@ -101,7 +129,7 @@ const MOVE_ROUNDS: usize = 16;
 
 /// Enables the controllers in the root cgroup.
 ///
-/// In a container with its own cgroup namespace, the visible root is not the real root, so the
+/// A delegated cgroup, and the visible root of a container, is not the real root, so the
 /// kernel refuses to enable controllers while it contains processes (cgroups(7), "no internal
 /// processes"). All its processes, including this one, are therefore moved into a cgroup beside
 /// those of the sandboxes.
@@ -188,6 +216,8 @@ fn weight(shares: u64) -> u64 {
 #[derive(Debug)]
 pub(super) struct CgroupV2 {
     path: PathBuf,
+    /// The path below the root of the hierarchy.
+    oci_path: PathBuf,
     /// The file `cgroup.freeze`. It is kept open, because it is written on every freeze and thaw of
     /// the sandbox.
     freezer: OnceLock<File>,
@@ -235,7 +265,7 @@ impl Cgroup for CgroupV2 {
     }
 
     fn oci_path(&self) -> PathBuf {
-        cgroup_path(&self.path)
+        self.oci_path.clone()
     }
 
     fn thaw(&self) -> Option<(PathBuf, &'static str)> {
@@ -322,11 +352,27 @@ impl Cgroup for CgroupV2 {
 mod tests {
     use super::*;
 
+    #[test]
+    fn the_own_cgroup_is_the_same_after_the_move() {
+        for (text, expected) in [
+            ("1:name=systemd:/x\n0::/a/b\n", Some("a/b")),
+            ("0::/a/b/hearth.own\n", Some("a/b")),
+            ("0::/\n", Some("")),
+            ("0::/hearth.own\n", Some("")),
+            ("0::/../other\n", None),
+            ("1:memory:/a\n", None),
+        ] {
+            assert_eq!(parse_own_cgroup(text), expected.map(PathBuf::from));
+        }
+    }
+
     /// The test uses a plain directory in place of the cgroup file system, and checks the values
     /// written to its files.
     #[test]
     fn limits_quota_and_freezer_are_written_as_the_kernel_reads_them() {
-        let root = tempfile::tempdir().unwrap();
+        let mount = tempfile::tempdir().unwrap();
+        let parent = Path::new("system.slice/w.service");
+        let root = mount.path().join(parent);
         let below = Path::new("hearth/w1");
         let kernel = |path: &Path, files: &[&str]| {
             fs::create_dir_all(path).unwrap();
@@ -335,11 +381,13 @@ mod tests {
             }
         };
         for level in ["", "hearth", "hearth/w1"] {
-            kernel(&root.path().join(level), &["cgroup.subtree_control"]);
+            kernel(&root.join(level), &["cgroup.subtree_control"]);
         }
-        let hierarchy = HierarchyV2::with_limits(root.path(), below).unwrap();
+        let hierarchy = HierarchyV2::with_limits(mount.path(), parent, below).unwrap();
         let group = hierarchy.create_group("g").unwrap();
-        let path = root.path().join("hearth/w1/g");
+        let path = root.join("hearth/w1/g");
+        let expected = Path::new("/system.slice/w.service/hearth/w1/g");
+        assert_eq!(group.oci_path(), expected);
         let files = [
             "memory.max",
             "memory.swap.max",
@@ -376,7 +424,7 @@ mod tests {
         let written = fs::read_to_string(path.join("memory.max"));
         assert_eq!(written.unwrap(), "1854930944");
 
-        let handed_down = fs::read_to_string(root.path().join("hearth/w1/cgroup.subtree_control"));
+        let handed_down = fs::read_to_string(root.join("hearth/w1/cgroup.subtree_control"));
         assert_eq!(handed_down.unwrap(), "+memory +pids +cpu");
         assert!(group.entrance().unwrap().directory.is_some());
 
