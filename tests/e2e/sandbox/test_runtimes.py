@@ -13,8 +13,10 @@ import subprocess
 import pytest
 
 from support.harness import (
+    HEARTH,
     ROOT,
     RUNTIMES,
+    Cluster,
     create,
     invoke,
     invoke_ok,
@@ -642,6 +644,33 @@ def test_an_unreachable_registry_is_reported_in_one_line(tmp_path):
     assert "cannot get the package lists from Debian's package archive: " in done.stderr, done.stderr
     assert "127.0.0.1" in done.stderr and "check the network" in done.stderr, done.stderr
     assert not list(tmp_path.glob(".building-*")) and not (tmp_path / "python3.13").exists()
+
+
+@pytest.mark.slow
+def test_runtimes_are_installed_on_a_host_without_apt(tmp_path):
+    """The host looks like RHEL: it has another os-release, and neither apt nor dpkg."""
+    (tmp_path / "os-release").write_text('ID="rhel"\nVERSION_ID="9.4"\n')
+    query = [
+        "apt-config",
+        "dump",
+        "Acquire::http",
+        "Acquire::https",
+        "Acquire::Check-Valid-Until",
+        "Acquire::Check-Date",
+    ]
+    (tmp_path / "apt.conf").write_bytes(subprocess.check_output(query))
+    disguise = """mount --bind os-release /etc/os-release
+        for program in apt-get dpkg dpkg-deb; do mount --bind /dev/null /usr/bin/$program; done
+        exec "$@" """
+    runtimes = tmp_path / "runtimes"
+    install = [HEARTH, "runtime", "install", "python3.11", "python3.13", "--runtimes-dir", "runtimes"]
+    env = {**os.environ, "APT_CONFIG": str(tmp_path / "apt.conf")}
+    subprocess.run(["unshare", "--mount", "sh", "-ec", disguise, "sh", *install], cwd=tmp_path, env=env, check=True)
+    code = {"app.py": "import boto3, sys\ndef handler(event, context): return sys.version_info.minor"}
+    with Cluster(tmp_path / "cluster", runtimes=runtimes) as cluster:
+        for minor in (11, 13):
+            create(cluster.client(), f"f{minor}", code, runtime=f"python3.{minor}", Timeout=30)
+            assert invoke(cluster.client(), f"f{minor}")[1] == minor
 
 
 def test_the_list_has_all_runtimes_that_can_be_installed(tmp_path):

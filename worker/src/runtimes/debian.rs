@@ -1,5 +1,5 @@
-//! Debian packages for runtime packs, using the host's apt and dpkg. [`super::install`] builds the
-//! packs from them.
+//! Debian packages for runtime packs, using apt and dpkg: those of a Debian host, or else those of
+//! a [`DebianChroot`]. [`super::install`] builds the packs from them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,15 +8,16 @@ use std::process::Stdio;
 use tokio::process::Command;
 
 use super::command::{fetch, run};
+use super::debootstrap::{self, DebianChroot};
 use super::install::{InstallError, disk, write};
 use super::root::check_merged_usr;
 use super::suites;
 
-/// The advice for hosts without apt.
-const ADVICE: &str = "runtime packs are built from Debian packages; run this on Debian 12 as root, \
+/// The advice for a missing program.
+const ADVICE: &str = "runtime packs are built from Debian packages; run this as root with util-linux and tar, \
      or import a pack that was built elsewhere (`hearth runtime export` there, `import` here)";
 
-const REGISTRY: &str = "Debian's package archive";
+pub(super) const REGISTRY: &str = "Debian's package archive";
 
 /// Runs apt for one Debian release. It uses a state separate from the host's, in which no package
 /// is installed.
@@ -25,6 +26,8 @@ pub(super) struct Apt {
     /// A separate apt sources list, which is used if the host's own list is for another Debian
     /// release.
     sources: Option<PathBuf>,
+    /// `None` on a Debian host.
+    chroot: Option<DebianChroot>,
 }
 
 /// A downloaded package.
@@ -42,23 +45,34 @@ impl Apt {
         cache: &Path,
         suite: &str,
         more: &[String],
+        progress: &(dyn Fn(&str) + Send + Sync),
     ) -> Result<Self, InstallError> {
-        let dir = cache.join(format!("debian-{suite}"));
+        let dir =
+            std::path::absolute(cache.join(format!("debian-{suite}"))).map_err(disk(cache))?;
         for part in ["archives/partial", "lists/partial"] {
             let path = dir.join(part);
             fs::create_dir_all(&path).map_err(disk(&path))?;
         }
         write(&dir.join("status"), b"")?;
-        let os_release =
-            fs::read_to_string("/etc/os-release").map_err(|error| InstallError::Step {
-                step: "reading /etc/os-release".to_owned(),
-                output: format!("{error}: {ADVICE}"),
-            })?;
-        let host = suites::codename(&os_release).unwrap_or_default();
-        if host == suite && more.is_empty() {
-            return Ok(Self { dir, sources: None });
+        let os_release = Path::new("/etc/os-release");
+        let os_release = fs::read_to_string(os_release).map_err(disk(os_release))?;
+        let (host, chroot) = match suites::debian_codename(&os_release) {
+            Some(host) => (host, None),
+            None => {
+                let chroot = DebianChroot::open(cache, &dir, progress).await?;
+                (debootstrap::SUITE, Some(chroot))
+            }
+        };
+        let mut apt = Self {
+            dir,
+            sources: None,
+            chroot,
+        };
+        // debootstrap's package lists lack the security fixes, so they are never used.
+        if host == suite && more.is_empty() && apt.chroot.is_none() {
+            return Ok(apt);
         }
-        let mut command = Command::new("apt-get");
+        let mut command = apt.command("apt-get");
         command.stdout(Stdio::piped()).args([
             "indextargets",
             // An image has sources, but no downloaded package lists.
@@ -69,20 +83,24 @@ impl Apt {
         ]);
         let targets = run(&mut command, "reading apt's sources", ADVICE).await?;
         let targets = String::from_utf8_lossy(&targets.stdout);
-        let keyring = Path::new(suites::KEYRING)
-            .exists()
-            .then_some(suites::KEYRING);
+        let has_keyring = apt.chroot.is_some() || Path::new(suites::KEYRING).exists();
+        let keyring = has_keyring.then_some(suites::KEYRING);
         let text = suites::sources(&targets, host, suite, more, keyring);
         let text = text.ok_or_else(|| InstallError::Step {
             step: format!("looking for a source of Debian {suite}"),
             output: format!("apt has no Debian source for this host's release ({host:?}); add one to /etc/apt/sources.list"),
         })?;
-        let path = dir.join("hearth.sources");
+        let path = apt.dir.join("hearth.sources");
         write(&path, text.as_bytes())?;
-        Ok(Self {
-            dir,
-            sources: Some(path),
-        })
+        apt.sources = Some(path);
+        Ok(apt)
+    }
+
+    fn command(&self, program: &str) -> Command {
+        match &self.chroot {
+            Some(chroot) => chroot.command(program),
+            None => Command::new(program),
+        }
     }
 
     /// Downloads packages and all their dependencies.
@@ -129,6 +147,37 @@ impl Apt {
         Ok(())
     }
 
+    /// Unpacks a package. `dpkg-deb --extract` would replace the links of the merged `/usr` by
+    /// directories, so tar unpacks the files with an option that prevents it.
+    pub(super) async fn extract(
+        &self,
+        archive: &Path,
+        root: &Path,
+        scratch: &Path,
+    ) -> Result<(), InstallError> {
+        let step = format!("unpacking {}", archive.display());
+        let mut unwrap = self.command("dpkg-deb");
+        unwrap.arg("--fsys-tarfile").arg(archive);
+        let content = scratch.join("package.tar");
+        let file = fs::File::create(&content).map_err(disk(&content))?;
+        unwrap.stdout(file).stderr(Stdio::piped());
+        run(&mut unwrap, &step, ADVICE).await?;
+        let mut unpack = Command::new("tar");
+        unpack
+            .args([
+                "--extract",
+                "--preserve-permissions",
+                "--keep-directory-symlink",
+                "--file",
+            ])
+            .arg(&content)
+            .arg("--directory")
+            .arg(root);
+        run(&mut unpack, &step, ADVICE).await?;
+        fs::remove_file(&content).map_err(disk(&content))?;
+        check_merged_usr(root)
+    }
+
     fn install(&self, packages: &[String]) -> Command {
         let mut command = self.apt_get();
         command
@@ -158,7 +207,7 @@ impl Apt {
         // for long.
         options.extend(["APT::Sandbox::User=root", "Debug::NoLocking=1"].map(String::from));
         options.push("Acquire::Retries=3".into());
-        let mut command = Command::new("apt-get");
+        let mut command = self.command("apt-get");
         command
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -187,36 +236,6 @@ fn archive(line: &str, archives: &Path) -> Option<DebArchive> {
         path: archives.join(file),
         title: format!("{name} {version}"),
     })
-}
-
-/// Unpacks a package. `dpkg-deb --extract` would replace the links of the merged `/usr` by
-/// directories, so tar unpacks the files with an option that prevents it.
-pub(super) async fn extract(
-    archive: &Path,
-    root: &Path,
-    scratch: &Path,
-) -> Result<(), InstallError> {
-    let step = format!("unpacking {}", archive.display());
-    let mut unwrap = Command::new("dpkg-deb");
-    unwrap.arg("--fsys-tarfile").arg(archive);
-    let content = scratch.join("package.tar");
-    let file = fs::File::create(&content).map_err(disk(&content))?;
-    unwrap.stdout(file).stderr(Stdio::piped());
-    run(&mut unwrap, &step, ADVICE).await?;
-    let mut unpack = Command::new("tar");
-    unpack
-        .args([
-            "--extract",
-            "--preserve-permissions",
-            "--keep-directory-symlink",
-            "--file",
-        ])
-        .arg(&content)
-        .arg("--directory")
-        .arg(root);
-    run(&mut unpack, &step, ADVICE).await?;
-    fs::remove_file(&content).map_err(disk(&content))?;
-    check_merged_usr(root)
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ use tokio::process::Command;
 
 use super::build_dir::BuildDir;
 use super::command::run;
-use super::debian::{Apt, DebArchive, extract};
+use super::debian::{Apt, DebArchive};
 use super::recipe::{self, BuildStep, BuildTree, Recipe, RecipeError};
 use super::{chroot, conda, fetch, is_current, old_packs, pypi, read_manifest, root, smoke_test};
 use crate::code::image::LayerError;
@@ -303,7 +303,13 @@ impl PackBuild<'_> {
             (self.progress)(&format!("downloading {names} from conda-forge"));
             conda::unpack(&recipe.conda, work).await?;
         }
-        let apt = Apt::open(&self.cache, &recipe.suite, &recipe.more_suites).await?;
+        let apt = Apt::open(
+            &self.cache,
+            &recipe.suite,
+            &recipe.more_suites,
+            self.progress,
+        )
+        .await?;
         if self.is_again
             && let Err(error) = apt.update().await
         {
@@ -362,7 +368,7 @@ impl PackBuild<'_> {
         (self.progress)(&format!("unpacking {} packages", archives.len()));
         root::create_skeleton(tree)?;
         for archive in &archives {
-            extract(&archive.path, tree, &self.work.dir).await?;
+            apt.extract(&archive.path, tree, &self.work.dir).await?;
         }
         root::write_postinst_files(tree)?;
         Ok(archives)

@@ -9,6 +9,7 @@ mod chroot;
 mod command;
 mod conda;
 mod debian;
+mod debootstrap;
 pub(crate) mod environment;
 mod fetch;
 pub mod image;

@@ -10,7 +10,7 @@ use tokio::process::Command;
 use super::build_dir::BuildDir;
 use super::chroot;
 use super::command::{fetch, installer, run};
-use super::debian::{Apt, extract};
+use super::debian::Apt;
 use super::install::{InstallError, disk, list};
 use super::recipe::{BuildTree, Pypi};
 use super::root::create_skeleton;
@@ -73,7 +73,7 @@ pub(super) async fn install(work: &BuildDir, apt: &Apt, pypi: &Pypi) -> Result<(
         .await?
     {
         if archive.title.starts_with(&pypi.pip_package) {
-            extract(&archive.path, &pip, &work.dir).await?;
+            apt.extract(&archive.path, &pip, &work.dir).await?;
         }
     }
     let wheels = pip.join("usr/share/python-wheels");

@@ -6,12 +6,15 @@ use std::collections::BTreeSet;
 /// The archive's keyring, which a Debian package provides.
 pub(super) const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 
-/// Returns the codename of the host's release from `/etc/os-release`.
-pub(super) fn codename(os_release: &str) -> Option<&str> {
-    os_release
-        .lines()
-        .find_map(|line| line.strip_prefix("VERSION_CODENAME="))
-        .map(|value| value.trim_matches('"'))
+/// Returns the codename of the host's release from `/etc/os-release`. `None`: it is not Debian.
+pub(super) fn debian_codename(os_release: &str) -> Option<&str> {
+    let value = |prefix| {
+        let value = os_release
+            .lines()
+            .find_map(|line| line.strip_prefix(prefix));
+        value.map(|value| value.trim_matches('"'))
+    };
+    value("VERSION_CODENAME=").filter(|_| value("ID=") == Some("debian"))
 }
 
 /// Returns sources of `suite`, with its updates, and of the suites in `more`, in apt's deb822
@@ -78,7 +81,9 @@ mod tests {
     #[test]
     fn the_hosts_release_is_read() {
         let text = "ID=debian\nVERSION_CODENAME=bookworm\n";
-        assert_eq!(codename(text), Some("bookworm"));
-        assert_eq!(codename("ID=arch\n"), None);
+        assert_eq!(debian_codename(text), Some("bookworm"));
+        assert_eq!(debian_codename("ID=arch\n"), None);
+        let ubuntu = "VERSION_CODENAME=noble\nID=ubuntu\nID_LIKE=debian\n";
+        assert_eq!(debian_codename(ubuntu), None);
     }
 }
