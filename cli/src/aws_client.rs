@@ -8,6 +8,7 @@ use hearth_node::NodeEnv;
 use http::header::HOST;
 use http::{Method, Request, StatusCode};
 use serde_json::Value;
+use sha2::{Digest as _, Sha256};
 use time::OffsetDateTime;
 
 use crate::connection::{GatewayConnection, Trust};
@@ -112,6 +113,10 @@ impl AwsClient {
     ) -> anyhow::Result<reqwest::Response> {
         let (mut parts, body) = request.into_parts();
         parts.headers.insert(HOST, self.connection.host.clone());
+        if service == "s3" {
+            let digest = hex::encode(Sha256::digest(&body));
+            parts.headers.insert(sigv4::CONTENT_SHA256, digest.parse()?);
+        }
         let signer = Signer {
             access_key_id: &self.access_key_id,
             secret: &SecretKey::new(self.secret.clone()),

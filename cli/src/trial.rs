@@ -51,10 +51,21 @@ pub(crate) struct TryArgs {
     /// Invoke the function repeatedly for this duration, or until Ctrl-C. [default: invoke once]
     #[arg(long = "for", value_name = "TIME")]
     time: Option<HumanDuration>,
+    /// Also list the resources of these services, which shows that their storage works.
+    #[arg(long, value_delimiter = ',', value_name = "SERVICES")]
+    storage: Vec<StorageService>,
     /// Do not verify the gateway's certificate. The secret key is not sent, but a false gateway
     /// could fake the result and replay the requests.
     #[arg(long)]
     no_verify_ssl: bool,
+}
+
+/// A service whose data is not in the controllers.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum StorageService {
+    S3,
+    Dynamodb,
+    Kinesis,
 }
 
 /// A gateway, and the credentials for it.
@@ -80,6 +91,9 @@ pub(crate) async fn run(args: TryArgs) -> anyhow::Result<()> {
     let client = AwsClient::as_root(args.gateway, &trust).await?;
     let client = client.in_cluster_region();
     let gateway = GatewayTarget { client };
+    for service in args.storage {
+        gateway.list(service).await?;
+    }
     let name = format!("hearth-try-{:016x}", node_env.random.u64());
     let mut has_role = false;
     let tried = Box::pin(async {
@@ -212,6 +226,34 @@ impl GatewayTarget {
             });
         }
         Ok(output)
+    }
+
+    /// Lists the resources of a service.
+    async fn list(&self, service: StorageService) -> anyhow::Result<()> {
+        let (name, target, content_type) = match service {
+            StorageService::S3 => ("s3", None, ""),
+            StorageService::Dynamodb => (
+                "dynamodb",
+                Some("DynamoDB_20120810.ListTables"),
+                "application/x-amz-json-1.0",
+            ),
+            StorageService::Kinesis => (
+                "kinesis",
+                Some("Kinesis_20131202.ListStreams"),
+                "application/x-amz-json-1.1",
+            ),
+        };
+        let response = match target {
+            Some(target) => {
+                let headers = [("x-amz-target", target), ("content-type", content_type)];
+                self.client.post(name, &headers, "{}".to_owned()).await
+            }
+            None => (self.client.request(name, Method::GET, "/", String::new())).await,
+        };
+        let (status, body) = response.with_context(|| format!("{name} does not respond"))?;
+        anyhow::ensure!(status.is_success(), "{name} returns {status}: {body}");
+        println!("{name} responds");
+        Ok(())
     }
 
     /// Calls an action of IAM. `action` includes its parameters.
