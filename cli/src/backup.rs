@@ -282,6 +282,9 @@ async fn leader(at: &MembersArgs) -> anyhow::Result<(String, members::Channel)> 
 
 pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     let node_env = NodeEnv::system();
+    if let Some(config) = &args.config {
+        return unpack::restore_configured(&args.file, config, args.dry_run).await;
+    }
     if args.dry_run {
         return print_verified(&args.file).await;
     }

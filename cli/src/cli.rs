@@ -539,9 +539,13 @@ pub(crate) struct RestoreArgs {
     /// AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY give access to the bucket.
     pub(crate) file: PathBuf,
     /// Data directory to create. It must be empty if it exists.
-    #[arg(long, required_unless_present = "dry_run")]
+    #[arg(long, required_unless_present_any = ["dry_run", "config"])]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Only check all digests of the backup.
+    /// Options file of an existing controller, whose data directory is then created. It needs
+    /// `advertise`, and the master key in HEARTH_MASTER_KEY. The storage is not restored.
+    #[arg(long, conflicts_with_all = ["data_dir", "same_cluster", "addr", "account_id"])]
+    pub(crate) config: Option<PathBuf>,
+    /// Only check all digests of the backup, and with --config that the key and the options fit it.
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Keep the old cluster's id, after a disaster: its workers and gateways can be used again once

@@ -13,12 +13,49 @@ use hearth_storage::backup::{RestoreTarget, Summary};
 use tokio::runtime::Handle;
 
 use super::Progress;
+use super::report::{Report, contents, summary};
 
 /// A backup whose digests are right.
 #[derive(Debug)]
 pub(crate) struct VerifiedBackup {
     pub(crate) source: BackupSource,
     pub(crate) manifest: Manifest,
+}
+
+/// Creates the data directory of the controller that has the options in the file `config`.
+pub(super) async fn restore_configured(
+    location: &Path,
+    config: &Path,
+    is_dry_run: bool,
+) -> anyhow::Result<()> {
+    let mut options: hearth_controller::Options = hearth_node::config::load(config)?;
+    super::check_addr(&options.advertise).context("the option advertise")?;
+    options.master_key = Some(crate::master_key::from_env(&options.region).await?);
+    let backup = VerifiedBackup::open(location).await?;
+    let manifest = &backup.manifest;
+    manifest.check_options(&options)?;
+    anyhow::ensure!(
+        manifest.region == options.region,
+        "the backup is of the region {}: set that in the options",
+        manifest.region
+    );
+    if !is_dry_run {
+        let is_other = !options.cluster_id.is_empty() && options.cluster_id != manifest.cluster_id;
+        let new = NewCluster {
+            data_dir: options.data_dir,
+            cluster_id: is_other.then_some(options.cluster_id),
+            node_id: options.node_id,
+            addr: options.advertise,
+        };
+        backup.restore_controller(&new).await?;
+    }
+    let report = if is_dry_run {
+        Report::Backup
+    } else {
+        Report::RestoreWithoutStorage
+    };
+    println!("{}\n{}", summary(manifest), contents(manifest, report));
+    Ok(())
 }
 
 impl VerifiedBackup {
