@@ -227,8 +227,14 @@ fn find_node(summary: &ClusterSummary, id: u64, role: Option<&str>) -> anyhow::R
 fn table(summary: &ClusterSummary) -> String {
     let mut nodes: Vec<&NodeSummary> = summary.nodes.iter().collect();
     nodes.sort_by_key(|node| (node.role.clone(), node.id));
+    let id_lengths = nodes.iter().map(|node| node.id.to_string().len());
+    let id_width = id_lengths.fold(5, usize::max);
+    let addr_width = nodes
+        .iter()
+        .map(|node| node.addr.len())
+        .fold(22, usize::max);
     let mut text = format!(
-        "{:>5}  {:<10}  {:<22}  {:<14}  {:<8}  {:>7}  {:>9}  MEMORY FREE/ALL\n",
+        "{:>id_width$}  {:<10}  {:<addr_width$}  {:<14}  {:<8}  {:>7}  {:>9}  MEMORY FREE/ALL\n",
         "ID", "ROLE", "ADDRESS", "STATE", "RELEASE", "RUNNING", "SANDBOXES"
     );
     for node in nodes {
@@ -237,7 +243,7 @@ fn table(summary: &ClusterSummary) -> String {
             release => release,
         };
         text.push_str(&format!(
-            "{:>5}  {:<10}  {:<22}  {:<14}  {release:<8}",
+            "{:>id_width$}  {:<10}  {:<addr_width$}  {:<14}  {release:<8}",
             node.id,
             node.role,
             node.addr,
