@@ -1,6 +1,6 @@
 //! The stored context, by which commands find their cluster without flags. It is the one that
 //! `hearth context import` stored for this user, else that of a machine that `hearth init` or
-//! `hearth join` has set up.
+//! `hearth join` has set up. In the pod of a controller, the Helm chart provides it.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use hearth_node::NodeEnv;
 use hearth_node::data_dir::write_atomic;
 use hearth_node::grpc::{ClusterChannel, with_deadline};
 use hearth_node::tls::{
-    CaBundle, CertificateSigningRequest, Credentials, NodeName, NodeRole, TlsFiles, rfc3339,
+    CaBundle, CertificateSigningRequest, Credentials, NodeName, NodeRole, Tls, TlsFiles, rfc3339,
 };
 use hearth_proto::internal::v1 as pb;
 use pb::trust_client::TrustClient;
@@ -26,6 +26,8 @@ use crate::trust::ca::CaDir;
 use crate::{members, nodes, show};
 
 const CONTEXT_FILE: &str = "context.toml";
+/// The variable with a [`HelmRelease`], as JSON.
+const RELEASE_VAR: &str = "HEARTH_HELM_RELEASE";
 const EXPORTED_LIFETIME: Duration = Duration::from_secs(30 * 86_400);
 /// The lifetime of a certificate that is issued for one command. It allows for the longest commands.
 const COMMAND_LIFETIME: Duration = Duration::from_secs(3_600);
@@ -78,12 +80,36 @@ struct ExportedContext {
     cluster: ClusterAddresses,
 }
 
+/// A cluster on Kubernetes, as the chart describes it to the pods of controllers.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct HelmRelease {
+    pub(crate) namespace: String,
+    /// The prefix of the names of the release's objects.
+    pub(crate) name: String,
+    has_tls: bool,
+    /// The number of PostgreSQL's replicas, if the chart runs it.
+    pub(crate) postgres_replicas: Option<usize>,
+    cluster: ClusterAddresses,
+}
+
+impl HelmRelease {
+    /// Returns `None` outside the pod of a controller.
+    pub(crate) fn of_this_pod() -> anyhow::Result<Option<Self>> {
+        let text = crate::variable(RELEASE_VAR);
+        let release = text.map(|text| serde_json::from_str(&text));
+        release.transpose().context(RELEASE_VAR)
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(crate) enum ClusterContext {
     /// An imported context, and its directory.
     Imported(PathBuf, ClusterAddresses),
     /// The cluster of this machine.
     Local(Machine, ClusterSettings),
+    /// The cluster of the controller in whose pod this command runs.
+    Kubernetes(HelmRelease),
 }
 
 /// Returns the directory of the imported context and of sign-ins.
@@ -135,7 +161,10 @@ impl ClusterContext {
                 dir.display()
             );
         }
-        Self::local()
+        match HelmRelease::of_this_pod()? {
+            Some(release) => Ok(Some(Self::Kubernetes(release))),
+            None => Self::local(),
+        }
     }
 
     /// Returns the context of this machine, whatever the user has imported.
@@ -153,6 +182,7 @@ impl ClusterContext {
     pub(crate) fn addresses(&self) -> anyhow::Result<ClusterAddresses> {
         Ok(match self {
             Self::Imported(_, addresses) => addresses.clone(),
+            Self::Kubernetes(release) => release.cluster.clone(),
             Self::Local(machine, cluster) => ClusterAddresses {
                 cluster_id: cluster.id.clone(),
                 region: cluster.region.clone(),
@@ -170,6 +200,7 @@ impl ClusterContext {
     pub(crate) fn gateways(&self) -> Vec<String> {
         match self {
             Self::Imported(_, addresses) => addresses.gateways.clone(),
+            Self::Kubernetes(release) => release.cluster.gateways.clone(),
             Self::Local(machine, cluster) if machine.has(NodeRole::Gateway) => {
                 let own = std::net::SocketAddr::new(machine.address, cluster.port).to_string();
                 let floating = cluster.floating_ip.and(cluster.gateway.as_ref());
@@ -184,11 +215,22 @@ impl ClusterContext {
     pub(crate) fn client_ca(&self) -> Option<String> {
         match self {
             Self::Imported(_, addresses) => addresses.client_ca.clone(),
+            Self::Kubernetes(release) => release.cluster.client_ca.clone(),
             // The gateway's own copy follows a change of the key or of the names.
             Self::Local(_, cluster) => std::fs::read_to_string(gateway_ca_path())
                 .ok()
                 .or_else(|| cluster.client_ca.clone()),
         }
+    }
+
+    /// Returns the operator's side of TLS between nodes.
+    pub(crate) fn tls(&self) -> anyhow::Result<Tls> {
+        if matches!(self, Self::Kubernetes(release) if !release.has_tls) {
+            return Ok(Tls::off());
+        }
+        let clock = NodeEnv::system().clock;
+        let credentials = self.credentials(clock.unix_ms())?;
+        Ok(Tls::from_credentials(credentials, &clock)?)
     }
 
     /// Returns the operator's certificate. A machine with the CA issues one for each command, so
@@ -207,12 +249,13 @@ impl ClusterContext {
     }
 
     fn issue(&self, id: u64, now_ms: u64, lifetime: Duration) -> anyhow::Result<Credentials> {
-        let cluster = match self {
-            Self::Local(machine, cluster) if machine.has(NodeRole::Controller) => cluster,
+        let cluster_id = match self {
+            Self::Local(machine, cluster) if machine.has(NodeRole::Controller) => &cluster.id,
+            Self::Kubernetes(release) => &release.cluster.cluster_id,
             _ => bail!("run this on a machine with a controller"),
         };
         let (authority, bundle) = CaDir::new(&config_path("ca")).load()?;
-        let name = NodeName::new(&cluster.id, NodeRole::Operator, id)?;
+        let name = NodeName::new(cluster_id, NodeRole::Operator, id)?;
         Ok(authority.issue(&bundle, &name, now_ms, lifetime)?)
     }
 
@@ -325,6 +368,7 @@ fn describe(context: &ClusterContext) -> anyhow::Result<String> {
             )
         }
         ClusterContext::Local(machine, _) => format!("this machine, number {}", machine.number),
+        ClusterContext::Kubernetes(release) => format!("this pod, in {}", release.namespace),
     };
     let cluster = context.addresses()?;
     Ok(format!(
@@ -355,7 +399,9 @@ fn variables(context: &ClusterContext) -> anyhow::Result<String> {
                 None => url.to_string(),
             }
         }
-        ClusterContext::Local(..) | ClusterContext::Imported(..) => format!("http://{gateway}"),
+        ClusterContext::Local(..)
+        | ClusterContext::Imported(..)
+        | ClusterContext::Kubernetes(_) => format!("http://{gateway}"),
     };
     Ok(format!(
         "export AWS_ENDPOINT_URL={endpoint}\nexport AWS_DISABLE_HOST_PREFIX_INJECTION=true\nexport AWS_DEFAULT_REGION={}\nexport AWS_ACCESS_KEY_ID={}\nexport AWS_SECRET_ACCESS_KEY={}\n",

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use hearth_controller::enrollment::{CLOCK_SKEW_MAX_MS, machine_number};
+use hearth_controller::enrollment::CLOCK_SKEW_MAX_MS;
 use hearth_core::control::{ClusterSummary, NodeSummary};
 
-use super::Report;
+use super::{Problem, Report};
 use crate::cli::MembersArgs;
 use crate::context::ClusterContext;
 use crate::machine::probe::{self, ControllerState};
@@ -79,15 +79,15 @@ pub(super) async fn check(
     if let Some(context) = context {
         super::data::check(report, context, &controllers, nodes).await?;
         check_names(report, context).await;
+    } else if at.controller.is_some() {
+        let fix = "run this without flags, on a machine with a controller or in a controller's pod";
+        report.warn(
+            "storage",
+            "not checked, because its address is unknown",
+            fix,
+        );
     }
     Ok(summary)
-}
-
-fn lost_machine_fix(node: Option<&NodeSummary>) -> String {
-    let number = node.map_or_else(|| "NUMBER".to_owned(), |n| machine_number(n.id).to_string());
-    format!(
-        "check the nodes and the load of that machine; only if it is lost, run `hearth leave --machine {number}` on another"
-    )
 }
 
 fn check_controllers(report: &mut Report, controllers: &[ControllerState], nodes: &[NodeSummary]) {
@@ -100,7 +100,9 @@ fn check_controllers(report: &mut Report, controllers: &[ControllerState], nodes
         match response {
             Ok(response) => responses.push((address, response)),
             Err(error) => {
-                let fix = lost_machine_fix(nodes.iter().find(|node| node.addr == *address));
+                let node = nodes.iter().find(|node| node.addr == *address);
+                let fix =
+                    report.advice(Problem::SilentNode("controller", node.map(|node| node.id)));
                 report.fail(
                     "quorum",
                     format!("the controller at {address} does not respond: {error}"),
@@ -114,7 +116,7 @@ fn check_controllers(report: &mut Report, controllers: &[ControllerState], nodes
     let has_leader = responses.iter().any(|(_, response)| response.has_leader);
     match responding.checked_sub(all / 2 + 1).filter(|_| has_leader) {
         None => {
-            let fix = "bring controllers back. If they run, see docs/operate/multi-node.md, \"Slow machines and links\"; if not, docs/operate/operations.md, \"Most controllers are lost\"";
+            let fix = report.advice(Problem::NoLeader);
             report.fail(
                 "quorum",
                 format!("{text}, and there is no leader: nothing can be changed"),
@@ -122,7 +124,7 @@ fn check_controllers(report: &mut Report, controllers: &[ControllerState], nodes
             );
         }
         Some(0) => {
-            let fix = "have three running controllers: `hearth token create` prints the command for a new machine";
+            let fix = report.advice(Problem::NoSpareController);
             report.warn(
                 "quorum",
                 format!("{text}; the cluster would not survive the loss of one"),
@@ -153,22 +155,21 @@ fn check_controllers(report: &mut Report, controllers: &[ControllerState], nodes
     let releases: BTreeSet<_> = releases.chain(of_nodes).filter(|r| !r.is_empty()).collect();
     if releases.len() > 1 {
         let text = format!("nodes run {}", Vec::from_iter(releases).join(" and "));
-        report.warn(
-            "releases",
-            text,
-            "run `hearth upgrade` on each machine that `hearth nodes` shows with the older one",
-        );
+        report.warn("releases", text, report.advice(Problem::MixedReleases));
     }
 }
 
 fn check_workers(report: &mut Report, nodes: &[NodeSummary]) {
     for node in nodes {
         let name = format!("{} {} at {}", node.role, node.id, node.addr);
-        if node.role == "worker" && !node.alive {
+        if report.release.is_some() && node.role == "worker" && !node.alive && node.draining {
+            // Pods of workers stop at each scale-down, and the leader soon removes them.
+            report.ok("workers", format!("{name} has stopped, and is leaving"));
+        } else if node.role == "worker" && !node.alive {
             report.fail(
                 "workers",
                 format!("{name} is silent"),
-                lost_machine_fix(Some(node)),
+                report.advice(Problem::SilentNode("worker", Some(node.id))),
             );
         } else if node.draining {
             let fix = format!("`hearth drain {} --undo`", node.id);
@@ -180,7 +181,7 @@ fn check_workers(report: &mut Report, nodes: &[NodeSummary]) {
             0 => report.fail(
                 subject,
                 "none is running",
-                format!("start one, or join a machine with --role {role}"),
+                report.advice(Problem::MissingRole(role)),
             ),
             count => report.ok(subject, format!("{count} running")),
         }
@@ -296,11 +297,11 @@ mod tests {
         check_controllers(&mut report, &Vec::from_iter(states), &[]);
         assert!(
             report
-                .0
+                .findings
                 .iter()
                 .all(|f| (f.severity == Severity::Ok) == f.fix.is_empty())
         );
-        report.0.iter().map(|f| f.severity).max().unwrap()
+        report.findings.iter().map(|f| f.severity).max().unwrap()
     }
 
     #[test]

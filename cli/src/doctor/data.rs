@@ -11,7 +11,7 @@ use hearth_node::tls::NodeRole;
 use hearth_proto::internal::v1 as pb;
 use serde::Deserialize;
 
-use super::Report;
+use super::{Problem, Report};
 use crate::context::ClusterContext;
 use crate::machine::DatabaseKind;
 use crate::machine::probe::ControllerState;
@@ -59,14 +59,19 @@ pub(super) async fn check(
     if let Some(status) = find_status(report, context, &address, nodes).await {
         let machines: BTreeSet<_> = nodes.iter().map(|node| machine_number(node.id)).collect();
         let machines = machines.len().max(controllers.len());
-        let is_managed = matches!(context, ClusterContext::Local(_, cluster) if cluster.database == Some(DatabaseKind::Managed));
-        let expected = is_managed.then_some(controllers.len());
+        let expected = match context {
+            ClusterContext::Local(_, cluster) => {
+                (cluster.database == Some(DatabaseKind::Managed)).then_some(controllers.len())
+            }
+            ClusterContext::Kubernetes(release) => release.postgres_replicas,
+            ClusterContext::Imported(..) => None,
+        };
         check_copies(report, &status.database, machines, expected);
         if let Some(problem) = status.object_server_problem {
             report.fail(
                 "objects",
                 format!("the S3 server with the contents of objects fails: {problem}"),
-                "start that server, or correct `[objects]` in /etc/hearth/storage.toml",
+                report.advice(Problem::ObjectServerDown),
             );
         }
     }
@@ -84,15 +89,15 @@ async fn find_status(
         Ok(status) => return Some(status),
         Err(error) => error,
     };
-    let fix =
-        "run `hearth doctor` on that machine; if its data is lost, see docs/operate/backup.md";
+    let fix = report.advice(Problem::StorageDown);
     let port = address.rsplit(':').next().unwrap_or(address);
     let mut others = Vec::new();
     for node in nodes.iter().filter(|n| n.role == "gateway" && n.alive) {
         let other = node.addr.rsplit_once(':');
         others.extend(other.map(|(host, _)| format!("{host}:{port}")));
     }
-    others.retain(|other| other != address);
+    // On Kubernetes, the address is that of a Service for all storage nodes.
+    others.retain(|other| other != address && report.release.is_none());
     others.truncate(ALTERNATIVES_MAX);
     for other in others {
         // Harmless: without PostgreSQL, the other machines have no storage node.
@@ -109,14 +114,16 @@ async fn find_status(
 
 async fn query(context: &ClusterContext, address: &str) -> anyhow::Result<StorageStatus> {
     // A machine without a controller has no operator's certificate, but its nodes have theirs.
-    let tls_dir = match context {
+    let net = match context {
         ClusterContext::Local(machine, _) => {
             let node = machine.nodes()?.pop();
-            node.context("a machine has a node")?.tls_dir
+            let tls_dir = node.context("a machine has a node")?.tls_dir;
+            operator::net_from_dir(&tls_dir, NodeRole::Storage)?
         }
-        ClusterContext::Imported(dir, _) => dir.clone(),
+        ClusterContext::Imported(..) | ClusterContext::Kubernetes(_) => {
+            (context.tls()?).net(&hearth_node::NodeEnv::system().net, NodeRole::Storage)
+        }
     };
-    let net = operator::net_from_dir(&tls_dir, NodeRole::Storage)?;
     let client = StorageNodeClient::new(net, address, String::new());
     let request = http::Request::get("http://storage/").body(Body::default())?;
     let exchange = async {
@@ -138,10 +145,8 @@ fn check_copies(
     let (engine, count) = (&copies.engine, copies.standbys.saturating_add(1));
     let wanted = expected.unwrap_or(0);
     let repair = match expected {
-        Some(_) => {
-            "`patronictl list` names the missing machines (docs/operate/database.md). There, start `hearth-patroni`, and see `journalctl -u hearth-database`"
-        }
-        None => "bring the database's standbys back",
+        Some(_) => report.advice(Problem::MissingStandbys),
+        None => "bring the database's standbys back".to_owned(),
     };
     match (count, copies.is_synchronous) {
         (1, true) => report.fail(
@@ -194,8 +199,11 @@ fn check_backups(report: &mut Report, schedules: &[pb::BackupStatus], now_s: u64
         0 => report.ok("backups", text),
         late => report.warn(
             "backups",
-            format!("{text}; {late} of {} controllers have no recent one", active.len()),
-            "`journalctl -u hearth@controller` says why they fail; `hearth backup FILE` takes one now",
+            format!(
+                "{text}; {late} of {} controllers have no recent one",
+                active.len()
+            ),
+            report.advice(Problem::BackupsFail),
         ),
     }
 }
@@ -223,7 +231,10 @@ mod tests {
             };
             let mut report = Report::default();
             check_copies(&mut report, &copies, machines, managed);
-            assert_eq!(report.0[0].severity, expected, "{copies:?} {machines}");
+            assert_eq!(
+                report.findings[0].severity, expected,
+                "{copies:?} {machines}"
+            );
         }
     }
 
@@ -247,7 +258,7 @@ mod tests {
         ] {
             let mut report = Report::default();
             check_backups(&mut report, &schedules, 1_000);
-            assert_eq!(report.0[0].severity, expected, "{schedules:?}");
+            assert_eq!(report.findings[0].severity, expected, "{schedules:?}");
         }
     }
 }

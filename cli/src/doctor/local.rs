@@ -26,9 +26,11 @@ pub(super) async fn check(
         nix::unistd::geteuid().is_root(),
         "the checks of this machine need root"
     );
-    if machine.is_none_or(|machine| machine.has(NodeRole::Worker)) {
+    let has_worker = machine.is_none_or(|machine| machine.has(NodeRole::Worker));
+    if has_worker {
         check_sandboxes(report);
     }
+    super::host::check(report, has_worker).await?;
     let Some(machine) = machine else {
         check_disk(report, data_dir.unwrap_or_else(|| DATA_DIR.as_ref()));
         if !systemd::is_running() {

@@ -1,15 +1,19 @@
 //! `hearth doctor`: checks this machine and its cluster, and says how to fix each finding.
 
+mod advice;
 mod bundle;
 mod capacity;
 mod cluster;
 mod data;
+mod host;
 mod local;
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
+use self::advice::Problem;
 use crate::cli::MembersArgs;
+use crate::context::{ClusterContext, HelmRelease};
 use crate::machine::Machine;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -41,11 +45,23 @@ struct Finding {
 
 /// The results of all checks, in the order in which they ran.
 #[derive(Debug, Default)]
-struct Report(Vec<Finding>);
+struct Report {
+    findings: Vec<Finding>,
+    /// The release that is checked, if the cluster is on Kubernetes.
+    release: Option<HelmRelease>,
+}
 
 impl Report {
+    /// Returns the instructions for a problem whose repair depends on how the cluster is run.
+    fn advice(&self, problem: Problem<'_>) -> String {
+        match &self.release {
+            Some(release) => problem.on_kubernetes(&release.namespace, &release.name),
+            None => problem.on_machines(),
+        }
+    }
+
     fn add(&mut self, severity: Severity, subject: &'static str, text: String, fix: String) {
-        self.0.push(Finding {
+        self.findings.push(Finding {
             severity,
             subject,
             text,
@@ -67,19 +83,26 @@ impl Report {
 
     /// Adds a positive finding, unless the subject has a finding already.
     fn otherwise_ok(&mut self, subject: &'static str, text: impl Into<String>) {
-        if !self.0.iter().any(|finding| finding.subject == subject) {
+        if !self
+            .findings
+            .iter()
+            .any(|finding| finding.subject == subject)
+        {
             self.ok(subject, text);
         }
     }
 
     fn count(&self, severity: Severity) -> usize {
-        self.0.iter().filter(|f| f.severity == severity).count()
+        self.findings
+            .iter()
+            .filter(|f| f.severity == severity)
+            .count()
     }
 
     // Harmless: writing to a `String` cannot fail.
     fn text(&self) -> String {
         let mut text = String::new();
-        for finding in &self.0 {
+        for finding in &self.findings {
             let mark = match finding.severity {
                 Severity::Ok => "ok",
                 Severity::Warning => "WARN",
@@ -95,8 +118,13 @@ impl Report {
 }
 
 pub(crate) async fn run(args: DoctorArgs) -> anyhow::Result<()> {
-    let mut report = Report::default();
+    let release = HelmRelease::of_this_pod()?;
     let context = args.at.context()?;
+    let context = context.or_else(|| release.clone().map(ClusterContext::Kubernetes));
+    let mut report = Report {
+        findings: Vec::new(),
+        release,
+    };
     let machine = Machine::load()?;
     let is_remote = machine.is_none() && (context.is_some() || args.at.controller.is_some());
     if !is_remote {

@@ -28,12 +28,11 @@ pub(crate) fn tls(at: &MembersArgs) -> anyhow::Result<Tls> {
     if let Some(dir) = &at.tls_dir {
         return tls_from_dir(dir);
     }
+    if let Some(context) = at.context()? {
+        return context.tls();
+    }
     let node_env = NodeEnv::system();
-    let credentials = match at.context()? {
-        Some(context) => Some(context.credentials(node_env.clock.unix_ms())?),
-        None => issued(at.up_dir(), &node_env)?,
-    };
-    Ok(match credentials {
+    Ok(match issued(at.up_dir(), &node_env)? {
         Some(credentials) => Tls::from_credentials(credentials, &node_env.clock)?,
         None => Tls::off(),
     })
