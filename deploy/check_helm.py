@@ -17,6 +17,7 @@ import subprocess
 import sys
 import tempfile
 import tomllib
+import uuid
 from pathlib import Path
 
 import kubernetes_validate
@@ -33,9 +34,30 @@ ROLES = ("controller", "worker", "gateway", "storage")
 PASSWORD = "password-of-the-database"
 KUBERNETES = ["1.25", "1.31", "1.34"]
 # Kinds of operators, which Kubernetes' schemas do not have.
-FOREIGN = {"PodMonitor", "Certificate"}
+FOREIGN = {"PodMonitor", "Certificate", "ScaledObject"}
+WORKLOADS = ("StatefulSet", "Deployment")
+API_ADDRESS = "10.96.0.1"
 # Fields that the chart leaves out for the oldest version; here it is rendered for a new one.
 NEWER = {"unhealthyPodEvictionPolicy"}
+
+# The values that all roles have.
+USUAL = {
+    "podLabels": {"tier": "base"},
+    "affinity": {
+        "nodeAffinity": {
+            "requiredDuringSchedulingIgnoredDuringExecution": {
+                "nodeSelectorTerms": [{"matchExpressions": [{"key": "hearth", "operator": "Exists"}]}]
+            }
+        }
+    },
+    "topologySpreadConstraints": [{"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule"}],
+    "extraEnv": [{"name": "TZ", "value": "UTC"}],
+    "extraEnvFrom": [{"secretRef": {"name": "more"}}],
+    "extraVolumes": [{"name": "more", "configMap": {"name": "more"}}],
+    "extraVolumeMounts": [{"name": "more", "mountPath": "/more"}],
+    "podSecurityContext": {"supplementalGroups": [7]},
+    "securityContext": {"readOnlyRootFilesystem": False},
+}
 
 GOOD = {
     "defaults": {},
@@ -51,6 +73,13 @@ GOOD = {
         "networkPolicy": {"enabled": False},
         "tls": {"enabled": False},
     },
+    "the usual values of each role": {
+        "commonLabels": {"team": "platform"},
+        "podSecurityContext": {"runAsUser": 1000},
+        **{role: USUAL for role in (*ROLES, "postgres")},
+    },
+    "KEDA": {"worker": {"autoscaling": {"keda": {"enabled": True, "prometheusUrl": "http://prometheus:9090"}}}},
+    "a fixed number of workers": {"worker": {"replicas": 12, "maxUnavailable": 2, "autoscaling": {"enabled": False}}},
     "a controller replaced": {"controller": {"ids": [1, 4, 3]}},
     # The image of all roles does not exist here, and no node takes a pod without tolerations.
     "each role with nodes and an image of its own": {
@@ -80,7 +109,9 @@ GOOD = {
             "replicas": 5,
             "antiAffinity": "hard",
             "s3SecretName": "s3",
+            "backupSecretName": "backups",
             "options": {
+                "backup": {"s3": {"bucket": "backups", "access_key_id": "id"}},
                 "raft": {"snapshot_every": 10000, "request_timeout": "10s"},
                 "accounts": {"concurrency": 5000},
                 "workers": {"margin": "3s"},
@@ -103,7 +134,14 @@ GOOD = {
         },
         "gateway": {
             "options": {"max_requests": 2000, "queue_timeout": "1m", "drain_grace": "1m"},
-            "service": {"type": "LoadBalancer", "port": 80, "loadBalancerSourceRanges": ["10.0.0.0/8"]},
+            "service": {
+                "type": "LoadBalancer",
+                "port": 80,
+                "nodePort": 30080,
+                "externalTrafficPolicy": "Local",
+                "labels": {"pool": "public"},
+                "loadBalancerSourceRanges": ["10.0.0.0/8"],
+            },
             "ingress": {"enabled": True, "className": "nginx", "extraHosts": ["api.example.org"]},
         },
         "domain": "https://hearth.example.com",
@@ -191,6 +229,14 @@ BAD = [
     ({"worker": {"tolerations": [{"efect": "NoSchedule"}]}}, "efect"),
     ({"worker": {"resources": {"limits": {"memroy": "1Gi"}}}}, "memroy"),
     ({"tls": {"enabled": False}}, "worker.options.network"),
+    ({"worker": {"resources": {"limits": {"memory": "2Gi"}}}}, "at least 2560Mi"),
+    ({"worker": {"replicas": 11}}, "raise worker.autoscaling.maxReplicas"),
+    ({"worker": {"autoscaling": {"keda": {"enabled": True}}}}, "needs prometheusUrl"),
+    ({"worker": {"maxUnavailable": "100%"}}, "maxUnavailable"),
+    ({"gateway": {"service": {"nodePort": 30080}}}, "needs gateway.service.type NodePort"),
+    ({"controller": {"backupSecretName": "backups"}}, "needs controller.options.backup.s3.bucket"),
+    ({"storage": {"podLabels": {"app.kubernetes.io/component": "gateway"}}}, "app.kubernetes.io/component"),
+    ({"gateway": {"securityContext": {"runAsUsr": 1}}}, "runAsUsr"),
 ]
 
 
@@ -228,7 +274,7 @@ FREE_TABLES = {
 OF_ALL_ROLES = "node_id cluster_id listen advertise admin_listen data_dir controllers region account_id tls telemetry"
 RESERVED = {
     "controller": "worker_labels peers workers.lease",
-    "worker": "runtimes_dir memory_mib lease drain_timeout labels",
+    "worker": "runtimes_dir memory_mib lease drain_timeout labels network.cluster_domain",
     "gateway": "auth access_key_id secret_access_key shutdown_timeout domain trusted_proxies client_tls storage.address"
     " plain_http client_ca_file",
     "storage": "postgres.url postgres.url_file postgres.data_dir objects",
@@ -304,6 +350,7 @@ BAD_CLUSTERS = [
         {"domain": "https://hearth.example.com", "clientTls": {"issuerRef": {"name": "company"}}},
         "install cert-manager first",
     ),
+    (".Capabilities.APIVersions", 'list "apps/v1/StatefulSet"', GOOD["KEDA"], "install KEDA first"),
 ]
 
 
@@ -330,7 +377,7 @@ def configured(config, role, pod, env):
             ["sh", "configure.sh", f"{role}.toml", "out.toml"],
             cwd=directory,
             check=True,
-            env={"PATH": os.environ["PATH"], "POD_NAME": pod, **env},
+            env={"PATH": os.environ["PATH"], "POD_NAME": pod, "KUBERNETES_SERVICE_HOST": API_ADDRESS, **env},
         )
         return (directory / "out.toml").read_text()
 
@@ -420,9 +467,10 @@ def check_helpers(documents):
         """The fields of a pod that decide whether it starts."""
         fields = ("imagePullSecrets", "nodeSelector", "tolerations", "priorityClassName")
         container = spec["containers"][0]
-        return [spec.get(field) for field in fields] + [container["image"], container["imagePullPolicy"]]
+        image = [container["image"], container["imagePullPolicy"]]
+        return [*map(spec.get, fields), spec.get("affinity", {}).get("nodeAffinity"), *image]
 
-    roles = [start(d["spec"]["template"]["spec"]) for d in documents if d["kind"] == "StatefulSet"]
+    roles = [start(d["spec"]["template"]["spec"]) for d in documents if d["kind"] in WORKLOADS]
     for document in documents:
         spec = document.get("spec", {})
         pod = spec if document["kind"] == "Pod" else spec.get("template", {}).get("spec")
@@ -462,9 +510,10 @@ def check_role(documents, role, ids=(), made=None):
         d for d in documents if d["kind"] == kind and d["metadata"]["labels"].get("app.kubernetes.io/component") == role
     ]
     # Options may be secrets: they are in no other kind of object.
-    (config,), (stateful,) = by_kind("Secret"), by_kind("StatefulSet")
+    has_ordinals = role in ("controller", "worker")
+    (config,), (workload,) = by_kind("Secret"), by_kind("StatefulSet" if has_ordinals else "Deployment")
     expect(not by_kind("ConfigMap"), f"{role}: there is a ConfigMap")
-    spec = stateful["spec"]["template"]["spec"]
+    spec = workload["spec"]["template"]["spec"]
     init = spec["initContainers"][0]
     env = {e["name"]: e["value"] for e in init["env"] if "value" in e}
     # Values from Secrets, with characters that are special in TOML, sed or the shell, and a last newline.
@@ -473,14 +522,14 @@ def check_role(documents, role, ids=(), made=None):
     if keys.pop("PASSWORD", None):
         env["PASSWORD"] = PASSWORD
     names = {m["metadata"]["name"]: m for m in by_kind("Service")}
-    expect(stateful["spec"]["serviceName"] in names, f"{role}: no headless Service")
+    expect(not has_ordinals or workload["spec"]["serviceName"] in names, f"{role}: no headless Service")
     # The pod's name and a hash of 10 characters must be label values.
-    expect(len(stateful["metadata"]["name"]) <= 52, f"{role}: the name is too long")
+    expect(len(workload["metadata"]["name"]) <= 52, f"{role}: the name is too long")
     ports = {p["name"]: p["containerPort"] for p in spec["containers"][0]["ports"]}
     mounted = [v["secret"]["secretName"] for v in spec["volumes"] if v["name"] == "template"]
     expect(mounted == [config["metadata"]["name"]], f"{role}: its file is not mounted")
     volumes = {v["name"] for v in spec.get("volumes", [])} | {
-        c["metadata"]["name"] for c in stateful["spec"].get("volumeClaimTemplates", [])
+        c["metadata"]["name"] for c in workload["spec"].get("volumeClaimTemplates", [])
     }
     for container in spec["initContainers"] + spec["containers"]:
         for mount in container.get("volumeMounts", []):
@@ -489,10 +538,15 @@ def check_role(documents, role, ids=(), made=None):
         check_secrets(spec)
         check_links(spec)
     seen = []
-    for ordinal in range(stateful["spec"]["replicas"]):
-        pod = f"{stateful['metadata']['name']}-{ordinal}"
-        text = configured(config, role, pod, env)
-        options, first = tomllib.loads(text), int(env["NODE_ID_BASE"]) + ordinal
+    autoscalers = [d["spec"] for d in by_kind("HorizontalPodAutoscaler") + by_kind("ScaledObject")]
+    minimums = [one.get("minReplicas", one.get("minReplicaCount")) for one in autoscalers]
+    expect(len(minimums) + ("replicas" in workload["spec"]) == 1, f"{role}: an upgrade fights the autoscaler")
+    for ordinal in range(workload["spec"].get("replicas", *minimums)):
+        pod = f"{workload['metadata']['name']}-{ordinal}"
+        address, host = (("10.0.0.1", "10.0.0.1"), ("fd00::1", "[fd00::1]"))[ordinal % 2]
+        text = configured(config, role, pod, {**env, "POD_IP": address, "POD_UID": str(uuid.uuid4())})
+        options = tomllib.loads(text)
+        first = int(env["NODE_ID_BASE"]) + ordinal if has_ordinals else options["node_id"]
         check_keys(sample(role), options)
         for name, key in keys.items():
             service, option = name.split("_", 1)
@@ -505,9 +559,11 @@ def check_role(documents, role, ids=(), made=None):
         expect(options["admin_listen"].endswith(f":{ports['admin']}"), f"{pod}: admin_listen and the ports differ")
         console = options.get("console", {}).get("listen", "").rpartition(":")[2]
         expect(console == str(ports.get("console", "")), f"{pod}: console.listen and the ports differ")
-        expect(len(f"{options['cluster_id']}-{options['node_id']}") <= 64, f"{pod}: cluster_id is too long")
+        if role == "worker":
+            expect(len(f"{options['cluster_id']}-{options['node_id']}") <= 64, f"{pod}: cluster_id is too long")
+            expect(API_ADDRESS in options["network"]["deny"], f"{pod}: functions reach the Kubernetes API")
         if "advertise" in options:
-            host = f"{pod}.{stateful['spec']['serviceName']}.faas.svc."
+            host = f"{pod}.{workload['spec']['serviceName']}.faas.svc." if has_ordinals else f"{host}:"
             expect(options["advertise"].startswith(host), f"{pod}: advertises {options['advertise']}")
         if ids:
             data = "/var/lib/hearth/controller" + ("" if options["node_id"] == first else f"-{options['node_id']}")
@@ -611,8 +667,6 @@ def check_good(values):
             ("unhealthyPodEvictionPolicy" in budget["spec"]) != has_data,
             "unready pods: those with data alone are kept from eviction",
         )
-        if budget["metadata"]["labels"]["app.kubernetes.io/component"] == "worker":
-            expect(budget["spec"]["maxUnavailable"] >= 2, "a Pending worker blocks drains")
     ids = [options["node_id"] for role in nodes.values() for options in role]
     expect(len(ids) == len(set(ids)), f"node ids are not unique: {ids}")
     expect(len({o["cluster_id"] for role in nodes.values() for o in role}) == 1, "cluster ids differ")
@@ -633,7 +687,7 @@ def check_upgrade():
         return {
             d["metadata"]["labels"]["app.kubernetes.io/component"]: d["spec"]["template"]
             for d in documents
-            if d["kind"] == "StatefulSet"
+            if d["kind"] in WORKLOADS
         }
 
     before, after = pods(), pods(controller={"image": {"tag": "new"}})
@@ -648,6 +702,30 @@ def check_upgrade():
         about = yaml.safe_load((later / "Chart.yaml").read_text())
         (later / "Chart.yaml").write_text(yaml.safe_dump({**about, "version": "99.0.0", "appVersion": "99.0.0"}))
         expect(pods(later) == before, "a later version of the chart restarts pods")
+
+
+def check_usual_values():
+    """The values that all roles have reach all their pods, and leave the chart's own settings in place."""
+    documents = render(GOOD["the usual values of each role"])
+    for document in documents:
+        expect(document["metadata"]["labels"].get("team") == "platform", f"{document['metadata']} lacks a label")
+    for workload in (d for d in documents if d["kind"] in WORKLOADS):
+        name, pod = workload["metadata"]["name"], workload["spec"]["template"]
+        spec, container = pod["spec"], pod["spec"]["containers"][0]
+        user = None if name.endswith("-worker") else 1000
+        for field, holds in {
+            "labels": {"team": "platform", "tier": "base"}.items() < pod["metadata"]["labels"].items(),
+            "affinity": spec["affinity"].keys() == {"nodeAffinity", "podAntiAffinity"},
+            "spread": spec["topologySpreadConstraints"][0]["labelSelector"] == workload["spec"]["selector"],
+            "variables": container["env"][-1:] + container["envFrom"] == USUAL["extraEnv"] + USUAL["extraEnvFrom"],
+            "volumes": USUAL["extraVolumes"][0] in spec["volumes"][1:],
+            "mounts": USUAL["extraVolumeMounts"][0] in container["volumeMounts"][1:],
+            "groups": spec["securityContext"]["supplementalGroups"] == [7],
+            "user": spec["securityContext"].get("runAsUser") == user,
+            "root file system": container["securityContext"]["readOnlyRootFilesystem"] is False,
+            "privileges": container["securityContext"].keys() & {"privileged", "capabilities"},
+        }.items():
+            expect(holds, f"{name}: wrong {field}")
 
 
 def check_sandbox():
@@ -721,6 +799,8 @@ def main():
         title = "an upgrade"
         check_upgrade()
         print("ok   an upgrade can begin with the controllers")
+        check_usual_values()
+        print("ok   the usual values reach all pods")
         check_sandbox()
         print("ok   an upgrade without values keeps the weakest sandbox")
         check_running()

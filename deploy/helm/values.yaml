@@ -8,6 +8,21 @@ image:                        # the image of `make dist`. The README says how it
   tag: ""                     # default: the chart's appVersion
   pullPolicy: IfNotPresent    # the `image` of a role overrides these three
 imagePullSecrets: []          # [{name: ...}]
+commonLabels: {}              # for all objects and pods
+
+# For all pods but the workers, which run as root. null removes a field.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+# For all containers but those of the workers, which are privileged.
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+  seccompProfile: {type: RuntimeDefault}
 
 # The URL that clients use, such as https://hearth.example.com. The URLs of APIs, functions and queues are below it.
 # Default: http://127.0.0.1:9100, the address of `kubectl port-forward`. With a NodePort or a LoadBalancer: the address that the client used.
@@ -57,6 +72,7 @@ controller:
   ids: []
   options: {}                 # any other key of `hearth controller --sample`, e.g. {raft: {snapshot_every: 10000}}
   s3SecretName: ""            # Secret whose key secret-access-key is for options.blobs.s3
+  backupSecretName: ""        # the same for options.backup.s3, the bucket of scheduled backups
   volume:
     size: 20Gi                # log, snapshots, code and daily backups (docs/operate/backup.md)
     storageClassName: ""      # default: the cluster's
@@ -67,14 +83,39 @@ controller:
   tolerations: []
   priorityClassName: ""
   podAnnotations: {}
+  podLabels: {}
+  affinity: {}                # a podAntiAffinity here replaces that of antiAffinity
+  topologySpreadConstraints: []   # without labelSelector, they count the pods of this role
+  extraEnv: []                # these four are for the role's own container, in Kubernetes' format
+  extraEnvFrom: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  podSecurityContext: {}      # these two override single fields of those above
+  securityContext: {}
 
 worker:
   image: {}
-  replicas: 2
-  # Memory for sandboxes of one worker, and so the size of the largest function.
-  # It is not counted in the pod's cgroup, so the chart adds it to the pod's request.
+  replicas: 2                 # with autoscaling, the least number
+  autoscaling:
+    enabled: true             # without a metrics server, workers are only added up to `replicas`, and removed down to maxReplicas
+    maxReplicas: 10           # up to 100
+    metrics:                  # of the HorizontalPodAutoscaler. The use of a pod includes its sandboxes
+      - {type: Resource, resource: {name: cpu, target: {type: AverageValue, averageValue: "1"}}}
+      - {type: Resource, resource: {name: memory, target: {type: Utilization, averageUtilization: 70}}}
+    behavior:                 # a removed worker takes its warm sandboxes with it
+      scaleDown:
+        stabilizationWindowSeconds: 600
+        policies: [{type: Pods, value: 1, periodSeconds: 120}]
+    keda:                     # scales on hearth_worker_saturation instead of `metrics`; needs podMonitor, or a scrape job like it
+      enabled: false
+      prometheusUrl: ""       # e.g. http://prometheus-operated.monitoring.svc:9090
+      targetSaturation: 0.7
+      authModes: ""           # of KEDA's Prometheus scaler, e.g. bearer
+      authenticationRef: {}   # e.g. {name: prometheus}
+  maxUnavailable: 25%         # of the disruption budget; rounded up
+  # Memory for sandboxes of one worker, and so the size of the largest function. The chart adds it to the pod's request.
   memoryMib: 2048
-  drainSeconds: 60            # time that running invocations have when a worker is stopped; functions may run 900
+  drainSeconds: 930           # time that running invocations have when a worker is stopped. An idle worker stops at once
   options: {}                 # any other key of `hearth worker --sample`
   labels: {}                  # labels that placement may ask for. A change also restarts the controllers (docs/services/capacity-providers.md)
   antiAffinity: soft
@@ -89,17 +130,35 @@ worker:
   tolerations: []
   priorityClassName: ""
   podAnnotations: {}
+  podLabels: {}
+  affinity: {}
+  topologySpreadConstraints: []
+  extraEnv: []
+  extraEnvFrom: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  podSecurityContext: {}
+  securityContext: {}
 
 gateway:
   image: {}
   replicas: 2
-  shutdownSeconds: 60         # time that requests in flight have when a gateway is stopped
+  shutdownSeconds: 960        # time that requests and events in flight have when a gateway is stopped
   options: {}                 # any other key of `hearth gateway --sample`
   antiAffinity: soft
   service:
     type: ClusterIP           # or NodePort, LoadBalancer
     port: 9100
     annotations: {}
+    labels: {}
+    nodePort: 0               # 0 and "" leave a field of the Service at Kubernetes' default
+    consoleNodePort: 0
+    clusterIP: ""
+    externalTrafficPolicy: "" # Local keeps the clients' addresses, for aws:SourceIp
+    ipFamilyPolicy: ""
+    sessionAffinity: ""
+    loadBalancerClass: ""
+    loadBalancerIP: ""
     loadBalancerSourceRanges: []
   ingress:                    # for `domain` and its wildcard names
     enabled: false
@@ -116,6 +175,15 @@ gateway:
   tolerations: []
   priorityClassName: ""
   podAnnotations: {}
+  podLabels: {}
+  affinity: {}
+  topologySpreadConstraints: []
+  extraEnv: []
+  extraEnvFrom: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  podSecurityContext: {}
+  securityContext: {}
 
 # S3, DynamoDB and Kinesis. These nodes keep all data in `postgres`.
 storage:
@@ -136,6 +204,15 @@ storage:
   tolerations: []
   priorityClassName: ""
   podAnnotations: {}
+  podLabels: {}
+  affinity: {}
+  topologySpreadConstraints: []
+  extraEnv: []
+  extraEnvFrom: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  podSecurityContext: {}
+  securityContext: {}
 
 # The database of the storage role. Choose it at installation: existing data is not moved.
 postgres:
@@ -157,6 +234,15 @@ postgres:
   tolerations: []
   priorityClassName: ""
   podAnnotations: {}
+  podLabels: {}
+  affinity: {}
+  topologySpreadConstraints: []
+  extraEnv: []
+  extraEnvFrom: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  podSecurityContext: {}
+  securityContext: {}
 
 # Servers that take the place of the storage role, for each service that has a url.
 externalStorage:

@@ -51,6 +51,9 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
+{{- with .Values.commonLabels }}
+{{ toYaml . }}
+{{- end }}
 {{- end -}}
 
 {{/* Of (dict "root" $ "role" "worker"). */}}
@@ -88,6 +91,15 @@ app.kubernetes.io/component: {{ .role }}
 {{/* The Service of the storage nodes. */}}
 {{- define "hearth.storageHost" -}}
 {{ include "hearth.roleDomain" (dict "root" . "role" "storage") }}:7600
+{{- end -}}
+
+{{/* What `hearth` commands in the pod of a controller know of the release, as JSON. */}}
+{{- define "hearth.release" -}}
+{{- $cluster := dict "cluster_id" (include "hearth.clusterId" .) "region" .Values.region "controllers" (include "hearth.controllers" . | fromJsonArray) "gateways" list -}}
+{{- if .Values.storage.enabled }}{{ $_ := set $cluster "storage" (include "hearth.storageHost" .) }}{{ end -}}
+{{- $release := dict "namespace" .Release.Namespace "name" (include "hearth.fullname" .) "has_tls" .Values.tls.enabled "cluster" $cluster -}}
+{{- if include "hearth.hasPostgres" . }}{{ $_ := set $release "postgres_replicas" (int .Values.postgres.replicas) }}{{ end -}}
+{{- toJson $release -}}
 {{- end -}}
 
 {{/* The cluster's URL. A Service that only pods reach is used through `kubectl port-forward`, as the notes say. */}}

@@ -1,3 +1,47 @@
+{{/* Completes the pod template of a role with the values that all roles have, from (dict "root" $ "role" .. "values" .. "pod" YAML). */}}
+{{- define "hearth.pod" -}}
+{{- $pod := fromYaml .pod -}}
+{{- with $pod.Error }}{{ fail . }}{{ end -}}
+{{- $values := merge (deepCopy .values) (dict "securityContext" dict) -}}
+{{- $spec := $pod.spec -}}
+{{- $main := first $spec.containers -}}
+{{- $_ := merge $pod.metadata.labels $values.podLabels .root.Values.commonLabels -}}
+{{- $affinity := include "hearth.apart" . | fromYaml -}}
+{{- range $kind, $rules := $values.affinity }}{{ $_ := set $affinity $kind $rules }}{{ end -}}
+{{- $_ := set $spec "affinity" $affinity -}}
+{{- $own := dict "matchLabels" (include "hearth.roleSelector" . | fromYaml) -}}
+{{- range $values.topologySpreadConstraints }}{{ $_ := set . "labelSelector" (.labelSelector | default $own) }}{{ end -}}
+{{- range list (list $spec "topologySpreadConstraints" "topologySpreadConstraints") (list $spec "volumes" "extraVolumes") (list $main "volumeMounts" "extraVolumeMounts") (list $main "env" "extraEnv") (list $main "envFrom" "extraEnvFrom") -}}
+{{- $object := index . 0 }}{{ $field := index . 1 -}}
+{{- with get $values (index . 2) }}{{ $_ := set $object $field (concat (get $object $field | default list) .) }}{{ end -}}
+{{- end -}}
+{{- if has .role (list "controller" "storage" "gateway") -}}
+{{- $wait := merge (include "hearth.waitForRestore" . | fromYaml) (pick $main "env" "envFrom" "resources" "securityContext" | deepCopy) -}}
+{{- $_ := set $wait "volumeMounts" (concat $main.volumeMounts $wait.volumeMounts) -}}
+{{- $_ := set $spec "initContainers" (append $spec.initContainers $wait) -}}
+{{- $restore := dict "name" (printf "%s-restore" (include "hearth.fullname" .root)) "optional" true -}}
+{{- $_ := set $spec "volumes" (append $spec.volumes (dict "name" "restore" "configMap" $restore)) -}}
+{{- end -}}
+{{- with $values.podSecurityContext }}{{ $_ := set $spec "securityContext" (mergeOverwrite ($spec.securityContext | default dict) .) }}{{ end -}}
+{{- range concat $spec.initContainers $spec.containers }}{{ $_ := set . "securityContext" (mergeOverwrite (.securityContext | default dict) (deepCopy $values.securityContext)) }}{{ end -}}
+{{- toYaml $pod -}}
+{{- end -}}
+
+{{/* The init container in which restore.sh works. It has the node's files and variables, and waits while the role is a key of that script's ConfigMap. */}}
+{{- define "hearth.waitForRestore" -}}
+name: wait-for-restore
+{{ include "hearth.image" . }}
+command: [sh, -c, "trap 'exit 1' TERM; while [ -e /etc/hearth/restore/{{ .role }} ]; do sleep 1; done"]
+volumeMounts:
+  - {name: restore, mountPath: /etc/hearth/restore, readOnly: true}
+{{- end -}}
+
+{{/* The rollout of a Deployment, from the values of its role. With hard anti-affinity, there may be no node for one more pod. */}}
+{{- define "hearth.strategy" -}}
+strategy:
+  rollingUpdate: {maxSurge: 1, maxUnavailable: {{ ternary 1 0 (eq .antiAffinity "hard") }}}
+{{- end -}}
+
 {{/* What pods of all roles have alike, from (dict "root" $ "role" .. "values" ..). */}}
 {{- define "hearth.podSpec" -}}
 serviceAccountName: {{ include "hearth.serviceAccount" .root }}
@@ -17,6 +61,9 @@ imagePullSecrets:
 nodeSelector:
   {{- toYaml . | nindent 2 }}
 {{- end }}
+{{- with .values.affinity.nodeAffinity }}
+affinity: {nodeAffinity: {{ toJson . }}}
+{{- end }}
 {{- with .values.tolerations }}
 tolerations:
   {{- toYaml . | nindent 2 }}
@@ -30,7 +77,7 @@ priorityClassName: {{ . }}
 {{- define "hearth.secretsPod" -}}
 metadata:
   labels:
-    {{- include "hearth.helperLabels" (dict "root" .root "role" "secrets") | nindent 4 }}
+    {{- merge (include "hearth.helperLabels" (dict "root" .root "role" "secrets") | fromYaml) .root.Values.commonLabels | toYaml | nindent 4 }}
 spec:
   serviceAccountName: {{ .name }}
   automountServiceAccountToken: true
@@ -58,9 +105,9 @@ spec:
         {{- include "hearth.unprivileged" .root | nindent 8 }}
 {{- end -}}
 
-{{/* Apart from each other, from the same and "hard". */}}
+{{/* Apart from each other, from (dict "root" $ "role" .. "values" ..). */}}
 {{- define "hearth.apart" -}}
-{{- if .hard -}}
+{{- if eq .values.antiAffinity "hard" -}}
 podAntiAffinity:
   requiredDuringSchedulingIgnoredDuringExecution:
     - topologyKey: kubernetes.io/hostname
@@ -84,13 +131,14 @@ podAntiAffinity:
 labels:
   {{- include "hearth.roleSelector" . | nindent 2 }}
 annotations:
+  kubectl.kubernetes.io/default-container: {{ .role }}
   checksum/config: {{ (.config | fromYaml).stringData | toJson | sha256sum }}
   {{- with .values.podAnnotations }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
 {{- end -}}
 
-{{/* Writes the role's TOML file; "base" is the node id of pod 0, and "ids", if there are any, are those of all pods.
+{{/* Writes the role's TOML file; "base" is the node id of pod 0 of a StatefulSet, and "ids", if there are any, are those of all pods.
      "keys" has the Secret with the key of each external server, and "password" is the Secret of the chart's PostgreSQL. */}}
 {{- define "hearth.configure" -}}
 name: configure
@@ -99,8 +147,15 @@ command: [sh, /etc/hearth/template/configure.sh, /etc/hearth/template/{{ .role }
 env:
   - name: POD_NAME
     valueFrom: {fieldRef: {fieldPath: metadata.name}}
+  - name: POD_IP
+    valueFrom: {fieldRef: {fieldPath: status.podIP}}
+  {{- if .base }}
   - name: NODE_ID_BASE
     value: {{ .base | quote }}
+  {{- else }}
+  - name: POD_UID
+    valueFrom: {fieldRef: {fieldPath: metadata.uid}}
+  {{- end }}
   {{- with .ids }}
   - name: NODE_IDS
     value: {{ join " " . | quote }}
@@ -118,10 +173,13 @@ env:
 resources:
   requests: {cpu: 10m, memory: 16Mi}
 securityContext:
-  {{- include "hearth.unprivileged" . | nindent 2 }}
+  {{- include "hearth.unprivileged" .root | nindent 2 }}
 volumeMounts:
   - {name: template, mountPath: /etc/hearth/template}
   - {name: config, mountPath: /etc/hearth/config}
+  {{- if eq .role "controller" }}
+  - {name: data, mountPath: /var/lib/hearth, readOnly: true}
+  {{- end }}
 {{- end -}}
 
 {{- define "hearth.configVolumes" -}}
@@ -133,19 +191,12 @@ volumeMounts:
 {{- end -}}
 
 {{- define "hearth.unprivileged" -}}
-allowPrivilegeEscalation: false
-readOnlyRootFilesystem: true
-capabilities: {drop: [ALL]}
-seccompProfile: {type: RuntimeDefault}
+{{- toYaml .Values.securityContext -}}
 {{- end -}}
 
 {{/* For pods whose processes need nothing of root's. */}}
 {{- define "hearth.nobody" -}}
-runAsNonRoot: true
-runAsUser: 65532
-runAsGroup: 65532
-fsGroup: 65532
-fsGroupChangePolicy: OnRootMismatch
+{{- toYaml .Values.podSecurityContext -}}
 {{- end -}}
 
 {{- define "hearth.container" -}}
@@ -228,11 +279,9 @@ metadata:
   labels:
     {{- include "hearth.roleLabels" . | nindent 4 }}
 spec:
-  {{- /* Pending pods count as unavailable. A worker may be Pending for long, as it needs much
-       memory, so the budget of workers has room for one such pod and for a drain. Controllers need
-       their majority, and clients need a gateway: their budgets allow one unavailable pod. */}}
-  maxUnavailable: {{ ternary (max 2 (div (int .values.replicas) 2)) 1 (eq .role "worker") }}
-  {{- /* Gateways are not ready while no worker is: they must not keep a node from being drained. Controllers and PostgreSQL have data to lose. */}}
+  {{- /* A percentage is rounded up: one of up to four workers, and two of up to eight. */}}
+  maxUnavailable: {{ .values.maxUnavailable | default 1 | toJson }}
+  {{- /* Pods that are not ready must not keep a node from being drained, unless they have data to lose. */}}
   {{- if and (not (has .role (list "controller" "postgres"))) (semverCompare ">=1.27-0" .root.Capabilities.KubeVersion.Version) }}
   unhealthyPodEvictionPolicy: AlwaysAllow
   {{- end }}

@@ -25,7 +25,12 @@ postgresql://hearth:@PASSWORD@@{{ join "," $hosts }}/hearth?sslmode=verify-full&
 
 {{/* The size of PostgreSQL's volume in MiB. */}}
 {{- define "hearth.postgresMib" -}}
-{{- $size := .Values.postgres.volume.size -}}
+{{- include "hearth.mib" .Values.postgres.volume.size -}}
+{{- end -}}
+
+{{/* A quantity of bytes in MiB. */}}
+{{- define "hearth.mib" -}}
+{{- $size := ternary . (int64 . | toString) (kindIs "string" .) -}}
 {{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "Pi" 1125899906842624 -}}
 {{- divf (mulf (regexFind "^[0-9.]+" $size) (get $units (regexFind "[A-Za-z]*$" $size))) 1048576 | int64 -}}
 {{- end -}}

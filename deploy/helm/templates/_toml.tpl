@@ -69,14 +69,32 @@ metadata:
 type: Opaque
 stringData:
   configure.sh: |
-    # configure.sh TEMPLATE TARGET: fills in what the pod's name says.
+    # configure.sh TEMPLATE TARGET: fills in what differs from pod to pod.
     set -eu
+    id="" later="" peers=""
+    {{- if .base }}
     ordinal="${POD_NAME##*-}"
-    first=$((NODE_ID_BASE + ordinal)) id="" later="" peers=""
+    first=$((NODE_ID_BASE + ordinal))
     [ -z "${NODE_IDS:-}" ] || id=$(echo "$NODE_IDS" | cut -d " " -f "$((ordinal + 1))")
+    {{- else }}
+    # The pods of a Deployment have no ordinals. The first 32 bits of a UID are random.
+    first=$((1000 + 0x${POD_UID%%-*}))
+    {{- end }}
+    case $POD_IP in *:*) POD_IP="[$POD_IP]" ;; esac
     # A controller that takes the place of one of the first is added to their cluster: it begins without peers and data.
-    [ "${id:=$first}" = "$first" ] || { later="-$id"; peers='/^\[peers\]$/,/^$/{/ = /d;}'; }
-    sed -e "s/@NODE_ID@/$id/" -e "s/@POD_NAME@/$POD_NAME/" -e "s/@LATER@/$later/" -e "$peers" "$1" > "$2"
+    # So does one that restore.sh has emptied.
+    [ "${id:=$first}" = "$first" ] || later="-$id"
+    [ -z "$later" ] && [ ! -e /var/lib/hearth/joins-cluster ] || peers='/^\[peers\]$/,/^$/{/ = /d;}'
+    sed -e "s/@NODE_ID@/$id/" -e "s/@POD_NAME@/$POD_NAME/" -e "s/@POD_IP@/$POD_IP/" -e "s/@LATER@/$later/" -e "$peers" "$1" > "$2"
+    {{- if eq .role "worker" }}
+    # Functions have no IPv6. Some clusters give a host name; the worker does not start if that has no address.
+    case $KUBERNETES_SERVICE_HOST in
+      *:*) api=0.0.0.0 ;;
+      *[a-z]*) api=$(getent ahostsv4 "$KUBERNETES_SERVICE_HOST" | sed 's/ .*//; q') ;;
+      *) api=$KUBERNETES_SERVICE_HOST ;;
+    esac
+    sed -i "s/@KUBERNETES_API@/$api/" "$2"
+    {{- end }}
     {{- if .password }}
     sed -i "s/@PASSWORD@/$PASSWORD/" "$2"
     {{- end }}

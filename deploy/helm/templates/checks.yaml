@@ -7,6 +7,11 @@
 {{- if and $service.loadBalancerSourceRanges (ne $service.type "LoadBalancer") }}
 {{- fail (printf "gateway.service.loadBalancerSourceRanges needs gateway.service.type LoadBalancer, and that is %s: remove the ranges, or limit who calls by networkPolicy.gatewayFrom" $service.type) }}
 {{- end }}
+{{- range $field, $types := dict "loadBalancerClass" "LoadBalancer" "loadBalancerIP" "LoadBalancer" "nodePort" "NodePort or LoadBalancer" "consoleNodePort" "NodePort or LoadBalancer" "externalTrafficPolicy" "NodePort or LoadBalancer" }}
+{{- if and (get $service $field) (not (contains $service.type $types)) }}
+{{- fail (printf "gateway.service.%s needs gateway.service.type %s, and that is %s" $field $types $service.type) }}
+{{- end }}
+{{- end }}
 {{- /* Without a cluster and --api-versions, `helm template` knows no kinds, so nothing is checked. */}}
 {{- $versions := .Capabilities.APIVersions }}
 {{- if and .Values.podMonitor.enabled (has "apps/v1/StatefulSet" $versions) (not (has "monitoring.coreos.com/v1/PodMonitor" $versions)) }}
@@ -14,6 +19,12 @@
 {{- end }}
 {{- if and .Values.clientTls.issuerRef (has "apps/v1/StatefulSet" $versions) (not (has "cert-manager.io/v1/Certificate" $versions)) }}
 {{- fail "clientTls.issuerRef needs cert-manager, and this cluster has no Certificate: install cert-manager first, or use clientTls.secretName" }}
+{{- end }}
+{{- if and .Values.worker.autoscaling.keda.enabled (has "apps/v1/StatefulSet" $versions) (not (has "keda.sh/v1alpha1/ScaledObject" $versions)) }}
+{{- fail "worker.autoscaling.keda.enabled needs KEDA, and this cluster has no ScaledObject: install KEDA first" }}
+{{- end }}
+{{- if and .Values.worker.autoscaling.keda.enabled (not .Values.worker.autoscaling.enabled) }}
+{{- fail "worker.autoscaling.keda.enabled needs worker.autoscaling.enabled" }}
 {{- end }}
 {{- /* `lookup` finds nothing without a cluster, or if Helm is still to create the namespace. */}}
 {{- $namespace := lookup "v1" "Namespace" "" .Release.Namespace | default dict }}

@@ -29,7 +29,7 @@
       "admin_listen" (printf "%s:7480" .Values.listenHost)
       "region" .Values.region
       "peers" $peers
-      "workers" (dict "lease" .Values.workerLease)
+      "workers" (dict "lease" .Values.workerLease "forget_after" "30s")
       "tls" (include "hearth.tls" $role | fromJson)
       "telemetry" (include "hearth.telemetry" . | fromJson) }}
 {{- with .Values.sandbox }}
@@ -38,13 +38,19 @@
 {{- if .Values.storage.enabled }}
 {{- $_ := set $options "backup" (dict "storage_address" (include "hearth.storageHost" .)) }}
 {{- end }}
-{{- /* Workers cannot choose their labels. The ids are in blocks of 100, so that adding a worker rarely restarts the controllers. */}}
-{{- /* An empty table is needed too: it lets workers drop their earlier labels. */}}
-{{- $last := add 200 (mul 100 (div (sub (int .Values.worker.replicas) 1) 100)) }}
-{{- $_ := set $options "worker_labels" (dict (printf "101-%d" $last) (.Values.worker.labels | default dict)) }}
+{{- /* Workers cannot choose their labels. An empty table is needed too: it lets workers drop their earlier labels. */}}
+{{- $_ := set $options "worker_labels" (dict "101-200" (.Values.worker.labels | default dict)) }}
 {{- $_ := set $options "backup" (merge (dict "keep_local" 3) ($options.backup | default dict)) }}
-{{- if $values.s3SecretName }}
-{{- $_ := set $options "blobs" (dict "s3" (dict "secret_access_key_file" "/etc/hearth/s3/secret-access-key")) }}
+{{- /* The Secrets with the keys of S3 servers, by the name of their directory in /etc/hearth. */}}
+{{- $_ := set $role "buckets" dict }}
+{{- range $table, $value := dict "blobs" "s3SecretName" "backup" "backupSecretName" }}
+{{- with get $values $value }}
+{{- if not (dig $table "s3" "bucket" "" $values.options) }}
+{{- fail (printf "controller.%s needs controller.options.%s.s3.bucket" $value $table) }}
+{{- end }}
+{{- $_ := set $role.buckets (printf "%s-s3" $table) . }}
+{{- $_ := mergeOverwrite $options (dict $table (dict "s3" (dict "secret_access_key_file" (printf "/etc/hearth/%s-s3/secret-access-key" $table)))) }}
+{{- end }}
 {{- end }}
 {{- $_ := set $role "options" (mergeOverwrite $options (deepCopy $values.options)) }}
 {{- $silent := $role.options.workers.silent_after | default "2s" }}
@@ -52,7 +58,6 @@
 {{- fail (printf "workerLease is %s: it must be longer than %s, after which a silent worker counts as gone" .Values.workerLease $silent) }}
 {{- end }}
 {{- $_ := set $role "head" (printf "node_id = @NODE_ID@\nadvertise = \"@POD_NAME@.%s:7400\"\ndata_dir = \"/var/lib/hearth/controller@LATER@\"" (include "hearth.roleDomain" $role)) }}
-{{- $_ := set $role "hard" (eq $values.antiAffinity "hard") }}
 {{- $_ := set $role "config" (include "hearth.config" $role) }}
 {{ $role.config }}
 ---
@@ -73,53 +78,54 @@ spec:
     matchLabels:
       {{- include "hearth.roleSelector" $role | nindent 6 }}
   template:
-    metadata:
-      {{- include "hearth.podMeta" $role | nindent 6 }}
-    spec:
-      {{- include "hearth.podSpec" $role | nindent 6 }}
-      affinity:
-        {{- include "hearth.apart" $role | nindent 8 }}
-      securityContext:
-        {{- include "hearth.nobody" . | nindent 8 }}
-      terminationGracePeriodSeconds: 60
-      initContainers:
-        - {{- include "hearth.configure" $role | nindent 10 }}
-        {{- if .Values.tls.enabled }}
-        - {{- include "hearth.certify" $role | nindent 10 }}
-        {{- end }}
-      containers:
-        - {{- include "hearth.container" $role | nindent 10 }}
-          env:
-            {{- include "hearth.masterKey" . | nindent 12 }}
-          ports:
-            - {name: grpc, containerPort: 7400}
-            - {name: admin, containerPort: 7480}
-          resources:
-            {{- toYaml $values.resources | nindent 12 }}
-          securityContext:
-            {{- include "hearth.unprivileged" . | nindent 12 }}
-          volumeMounts:
-            - {name: config, mountPath: /etc/hearth/config, readOnly: true}
-            - {name: data, mountPath: /var/lib/hearth}
-            {{- if .Values.tls.enabled }}
-            {{- include "hearth.tlsMounts" $role | nindent 12 }}
-            {{- end }}
-            {{- if $values.s3SecretName }}
-            - {name: s3, mountPath: /etc/hearth/s3, readOnly: true}
-            {{- end }}
-      volumes:
-        {{- include "hearth.configVolumes" $role | nindent 8 }}
-        {{- if .Values.tls.enabled }}
-        {{- include "hearth.tlsVolumes" $role | nindent 8 }}
-        {{- end }}
-        {{- with $values.s3SecretName }}
-        - name: s3
-          secret:
-            secretName: {{ . }}
-        {{- end }}
+    {{- include "hearth.pod" (set $role "pod" (include "hearth.controllerPod" $role)) | nindent 4 }}
   volumeClaimTemplates:
     - {{- include "hearth.claim" $values.volume | nindent 6 }}
 {{- if and .Values.podDisruptionBudget.enabled (gt (int $values.replicas) 1) }}
 ---
 {{ include "hearth.budget" $role }}
+{{- end }}
+
+{{- define "hearth.controllerPod" -}}
+metadata:
+  {{- include "hearth.podMeta" . | nindent 2 }}
+spec:
+  {{- include "hearth.podSpec" . | nindent 2 }}
+  securityContext:
+    {{- include "hearth.nobody" .root | nindent 4 }}
+  terminationGracePeriodSeconds: 60
+  initContainers:
+    - {{- include "hearth.configure" . | nindent 6 }}
+    {{- if .root.Values.tls.enabled }}
+    - {{- include "hearth.certify" . | nindent 6 }}
+    {{- end }}
+  containers:
+    - {{- include "hearth.container" . | nindent 6 }}
+      env:
+        {{- include "hearth.masterKey" .root | nindent 8 }}
+        - {name: HEARTH_HELM_RELEASE, value: {{ include "hearth.release" .root | quote }}}
+      ports:
+        - {name: grpc, containerPort: 7400}
+        - {name: admin, containerPort: 7480}
+      resources:
+        {{- toYaml .values.resources | nindent 8 }}
+      securityContext:
+        {{- include "hearth.unprivileged" .root | nindent 8 }}
+      volumeMounts:
+        - {name: config, mountPath: /etc/hearth/config, readOnly: true}
+        - {name: data, mountPath: /var/lib/hearth}
+        {{- if .root.Values.tls.enabled }}
+        {{- include "hearth.tlsMounts" . | nindent 8 }}
+        {{- end }}
+        {{- range $name, $_ := .buckets }}
+        - {name: {{ $name }}, mountPath: /etc/hearth/{{ $name }}, readOnly: true}
+        {{- end }}
+  volumes:
+    {{- include "hearth.configVolumes" . | nindent 4 }}
+    {{- if .root.Values.tls.enabled }}
+    {{- include "hearth.tlsVolumes" . | nindent 4 }}
+    {{- end }}
+    {{- range $name, $secret := .buckets }}
+    - {name: {{ $name }}, secret: {secretName: {{ $secret | quote }}}}
+    {{- end }}
 {{- end }}

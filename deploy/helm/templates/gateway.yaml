@@ -1,6 +1,5 @@
 {{- $values := .Values.gateway }}
-{{- /* A StatefulSet for its ordinals alone: they are the node ids. */}}
-{{- $role := dict "root" . "role" "gateway" "values" $values "base" 201 "portName" "http" "port" 9100 }}
+{{- $role := dict "root" . "role" "gateway" "values" $values }}
 {{- $service := printf "%s.%s" (include "hearth.fullname" .) .Release.Namespace }}
 {{- $options := dict
       "cluster_id" (include "hearth.clusterId" .)
@@ -11,7 +10,7 @@
       "account_id" .Values.accountId
       "auth" "sigv4"
       "domain" (include "hearth.url" .)
-      "names" (list (printf "%s.svc.%s" $service .Values.clusterDomain) (printf "%s.svc" $service) $service (include "hearth.fullname" .) (include "hearth.roleDomain" $role))
+      "names" (list (printf "%s.svc.%s" $service .Values.clusterDomain) (printf "%s.svc" $service) $service (include "hearth.fullname" .))
       "trusted_proxies" .Values.trustedProxies
       "plain_http" .Values.plainHttp
       "shutdown_timeout" (printf "%ds" (int $values.shutdownSeconds))
@@ -56,107 +55,107 @@
 {{- $_ := set $role "keys" $keys }}
 {{- $_ := set $role "options" (mergeOverwrite $options (deepCopy $values.options)) }}
 {{- $grace := div (add 999 (include "hearth.milliseconds" ($role.options.drain_grace | default "5s"))) 1000 }}
-{{- $_ := set $role "head" (printf "node_id = @NODE_ID@\nadvertise = \"@POD_NAME@.%s:9100\"" (include "hearth.roleDomain" $role)) }}
-{{- $_ := set $role "hard" (eq $values.antiAffinity "hard") }}
+{{- $_ := set $role "head" "node_id = @NODE_ID@\nadvertise = \"@POD_IP@:9100\"" }}
+{{- $_ := merge $role (dict "grace" $grace "cas" $cas "clientTls" $clientTls) }}
 {{- $_ := set $role "config" (include "hearth.config" $role) }}
 {{ $role.config }}
----
-{{ include "hearth.headless" $role }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "hearth.fullname" . }}
   labels:
-    {{- include "hearth.roleLabels" $role | nindent 4 }}
+    {{- merge (include "hearth.roleLabels" $role | fromYaml) $values.service.labels | toYaml | nindent 4 }}
   {{- with $values.service.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
   type: {{ $values.service.type }}
-  {{- with $values.service.loadBalancerSourceRanges }}
-  loadBalancerSourceRanges:
-    {{- toYaml . | nindent 4 }}
+  {{- range $field := list "clusterIP" "externalTrafficPolicy" "ipFamilyPolicy" "loadBalancerClass" "loadBalancerIP" "loadBalancerSourceRanges" "sessionAffinity" }}
+  {{- with get $values.service $field }}
+  {{ $field }}: {{ toJson . }}
+  {{- end }}
   {{- end }}
   selector:
     {{- include "hearth.roleSelector" $role | nindent 4 }}
   ports:
-    - {name: http, port: {{ $values.service.port }}, targetPort: http}
+    - {name: http, port: {{ $values.service.port }}, targetPort: http{{ with $values.service.nodePort }}, nodePort: {{ . }}{{ end }}}
     {{- if $values.console.enabled }}
-    - {name: console, port: {{ $values.console.port }}, targetPort: console}
+    - {name: console, port: {{ $values.console.port }}, targetPort: console{{ with $values.service.consoleNodePort }}, nodePort: {{ . }}{{ end }}}
     {{- end }}
 ---
 apiVersion: apps/v1
-kind: StatefulSet
+kind: Deployment
 metadata:
   name: {{ include "hearth.roleName" $role }}
   labels:
     {{- include "hearth.roleLabels" $role | nindent 4 }}
 spec:
   replicas: {{ $values.replicas }}
-  serviceName: {{ include "hearth.roleName" $role }}
-  podManagementPolicy: Parallel
+  {{- include "hearth.strategy" $values | nindent 2 }}
   selector:
     matchLabels:
       {{- include "hearth.roleSelector" $role | nindent 6 }}
   template:
-    metadata:
-      {{- include "hearth.podMeta" $role | nindent 6 }}
-    spec:
-      {{- include "hearth.podSpec" $role | nindent 6 }}
-      affinity:
-        {{- include "hearth.apart" $role | nindent 8 }}
-      securityContext:
-        {{- include "hearth.nobody" . | nindent 8 }}
-      {{- /* The Service forgets the pod (preStop), then load balancers do (drain_grace), then requests end. */}}
-      terminationGracePeriodSeconds: {{ add 10 $grace (int $values.shutdownSeconds) }}
-      initContainers:
-        - {{- include "hearth.configure" $role | nindent 10 }}
-        {{- if .Values.tls.enabled }}
-        - {{- include "hearth.certify" $role | nindent 10 }}
-        {{- end }}
-      containers:
-        - {{- include "hearth.container" $role | nindent 10 }}
-          # The Service needs a moment to forget a pod; until then requests still arrive.
-          lifecycle:
-            preStop:
-              exec: {command: [sleep, "5"]}
-          env:
-            {{- include "hearth.credentials" . | nindent 12 }}
-          ports:
-            - {name: http, containerPort: 9100}
-            - {name: admin, containerPort: 9101}
-            {{- if $values.console.enabled }}
-            - {name: console, containerPort: {{ $values.console.port }}}
-            {{- end }}
-          resources:
-            {{- toYaml $values.resources | nindent 12 }}
-          securityContext:
-            {{- include "hearth.unprivileged" . | nindent 12 }}
-          volumeMounts:
-            - {name: config, mountPath: /etc/hearth/config, readOnly: true}
-            {{- range $service, $_ := $cas }}
-            - {name: {{ $service }}-ca, mountPath: /etc/hearth/{{ $service }}-ca, readOnly: true}
-            {{- end }}
-            {{- if $clientTls }}
-            - {name: client-tls, mountPath: /etc/hearth/client-tls, readOnly: true}
-            {{- end }}
-            {{- if .Values.tls.enabled }}
-            {{- include "hearth.tlsMounts" $role | nindent 12 }}
-            {{- end }}
-      volumes:
-        {{- include "hearth.configVolumes" $role | nindent 8 }}
-        {{- range $service, $secret := $cas }}
-        - {name: {{ $service }}-ca, secret: {secretName: {{ $secret | quote }}, items: [{key: ca.crt, path: ca.crt}]}}
-        {{- end }}
-        {{- with $clientTls }}
-        - {name: client-tls, secret: {secretName: {{ . | quote }}}}
-        {{- end }}
-        {{- if .Values.tls.enabled }}
-        {{- include "hearth.tlsVolumes" $role | nindent 8 }}
-        {{- end }}
+    {{- include "hearth.pod" (set $role "pod" (include "hearth.gatewayPod" $role)) | nindent 4 }}
 {{- if and .Values.podDisruptionBudget.enabled (gt (int $values.replicas) 1) }}
 ---
 {{ include "hearth.budget" $role }}
+{{- end }}
+
+{{- define "hearth.gatewayPod" -}}
+metadata:
+  {{- include "hearth.podMeta" . | nindent 2 }}
+spec:
+  {{- include "hearth.podSpec" . | nindent 2 }}
+  securityContext:
+    {{- include "hearth.nobody" .root | nindent 4 }}
+  {{- /* The Service forgets the pod (preStop), then load balancers do (drain_grace), then requests end. */}}
+  terminationGracePeriodSeconds: {{ add 10 .grace (int .values.shutdownSeconds) }}
+  initContainers:
+    - {{- include "hearth.configure" . | nindent 6 }}
+    {{- if .root.Values.tls.enabled }}
+    - {{- include "hearth.certify" . | nindent 6 }}
+    {{- end }}
+  containers:
+    - {{- include "hearth.container" . | nindent 6 }}
+      # The Service needs a moment to forget a pod; until then requests still arrive.
+      lifecycle:
+        preStop:
+          exec: {command: [sleep, "5"]}
+      env:
+        {{- include "hearth.credentials" .root | nindent 8 }}
+      ports:
+        - {name: http, containerPort: 9100}
+        - {name: admin, containerPort: 9101}
+        {{- if .values.console.enabled }}
+        - {name: console, containerPort: {{ .values.console.port }}}
+        {{- end }}
+      resources:
+        {{- toYaml .values.resources | nindent 8 }}
+      securityContext:
+        {{- include "hearth.unprivileged" .root | nindent 8 }}
+      volumeMounts:
+        - {name: config, mountPath: /etc/hearth/config, readOnly: true}
+        {{- range $service, $_ := .cas }}
+        - {name: {{ $service }}-ca, mountPath: /etc/hearth/{{ $service }}-ca, readOnly: true}
+        {{- end }}
+        {{- if .clientTls }}
+        - {name: client-tls, mountPath: /etc/hearth/client-tls, readOnly: true}
+        {{- end }}
+        {{- if .root.Values.tls.enabled }}
+        {{- include "hearth.tlsMounts" . | nindent 8 }}
+        {{- end }}
+  volumes:
+    {{- include "hearth.configVolumes" . | nindent 4 }}
+    {{- range $service, $secret := .cas }}
+    - {name: {{ $service }}-ca, secret: {secretName: {{ $secret | quote }}, items: [{key: ca.crt, path: ca.crt}]}}
+    {{- end }}
+    {{- with .clientTls }}
+    - {name: client-tls, secret: {secretName: {{ . | quote }}}}
+    {{- end }}
+    {{- if .root.Values.tls.enabled }}
+    {{- include "hearth.tlsVolumes" . | nindent 4 }}
+    {{- end }}
 {{- end }}

@@ -1,7 +1,6 @@
 {{- if .Values.storage.enabled }}
 {{- $values := .Values.storage }}
-{{- /* A StatefulSet for its ordinals alone: they are the node ids. */}}
-{{- $role := dict "root" . "role" "storage" "values" $values "base" 301 }}
+{{- $role := dict "root" . "role" "storage" "values" $values }}
 {{- $options := dict
       "cluster_id" (include "hearth.clusterId" .)
       "listen" (printf "%s:7600" .Values.listenHost)
@@ -45,8 +44,8 @@
 {{- $_ := set $options.objects "ca" "/etc/hearth/objects-ca/ca.crt" }}
 {{- end }}
 {{- end }}
-{{- $_ := set $role "hard" (eq $values.antiAffinity "hard") }}
 {{- $_ := set $role "options" (mergeOverwrite $options (deepCopy $values.options)) }}
+{{- $_ := set $role "files" $files }}
 {{- $_ := set $role "head" "node_id = @NODE_ID@" }}
 {{- $_ := set $role "config" (include "hearth.config" $role) }}
 {{ $role.config }}
@@ -64,78 +63,80 @@ spec:
     - {name: http, port: 7600, targetPort: http}
 ---
 apiVersion: apps/v1
-kind: StatefulSet
+kind: Deployment
 metadata:
   name: {{ include "hearth.roleName" $role }}
   labels:
     {{- include "hearth.roleLabels" $role | nindent 4 }}
 spec:
   replicas: {{ $values.replicas }}
-  serviceName: {{ include "hearth.roleName" $role }}
-  # With the default policy, an upgrade cannot replace a pod that is not ready.
-  podManagementPolicy: Parallel
+  {{- include "hearth.strategy" $values | nindent 2 }}
   selector:
     matchLabels:
       {{- include "hearth.roleSelector" $role | nindent 6 }}
   template:
-    metadata:
-      {{- include "hearth.podMeta" $role | nindent 6 }}
-    spec:
-      {{- include "hearth.podSpec" $role | nindent 6 }}
-      affinity:
-        {{- include "hearth.apart" $role | nindent 8 }}
-      securityContext:
-        {{- include "hearth.nobody" . | nindent 8 }}
-      terminationGracePeriodSeconds: 60
-      initContainers:
-        - {{- include "hearth.configure" $role | nindent 10 }}
-        {{- if .Values.tls.enabled }}
-        - {{- include "hearth.certify" $role | nindent 10 }}
-        {{- end }}
-      containers:
-        - {{- include "hearth.container" $role | nindent 10 }}
-          # The Service needs a moment to forget a pod; until then connections still arrive.
-          lifecycle:
-            preStop:
-              exec: {command: [sleep, "5"]}
-          {{- if $postgres.caSecretName }}
-          # This CA replaces the system's, because a URL from an operator's Secret has no sslrootcert.
-          env:
-            - {name: SSL_CERT_FILE, value: /etc/hearth/postgres-ca/ca.crt}
-            {{- if or (and (hasPrefix "https:" $objects.url) (not $objects.caSecretName)) (hasPrefix "https:" .Values.telemetry.otlpEndpoint) }}
-            - {name: SSL_CERT_DIR, value: /etc/ssl/certs}
-            {{- end }}
-          {{- end }}
-          ports:
-            - {name: http, containerPort: 7600}
-            - {name: admin, containerPort: 7680}
-          resources:
-            {{- toYaml $values.resources | nindent 12 }}
-          securityContext:
-            {{- include "hearth.unprivileged" . | nindent 12 }}
-          volumeMounts:
-            - {name: config, mountPath: /etc/hearth/config, readOnly: true}
-            - {name: data, mountPath: /var/lib/hearth}
-            {{- range $name, $_ := $files }}
-            - {name: {{ $name }}, mountPath: /etc/hearth/{{ $name }}, readOnly: true}
-            {{- end }}
-            {{- if .Values.tls.enabled }}
-            {{- include "hearth.tlsMounts" $role | nindent 12 }}
-            {{- end }}
-      volumes:
-        {{- include "hearth.configVolumes" $role | nindent 8 }}
-        {{- if .Values.tls.enabled }}
-        {{- include "hearth.tlsVolumes" $role | nindent 8 }}
-        {{- end }}
-        {{- range $name, $file := $files }}
-        - name: {{ $name }}
-          secret:
-            secretName: {{ first $file | quote }}
-            items: [{key: {{ last $file | quote }}, path: {{ last $file | quote }}}]
-        {{- end }}
-        - {name: data, emptyDir: {}}
+    {{- include "hearth.pod" (set $role "pod" (include "hearth.storagePod" $role)) | nindent 4 }}
 {{- if and .Values.podDisruptionBudget.enabled (gt (int $values.replicas) 1) }}
 ---
 {{ include "hearth.budget" $role }}
 {{- end }}
+{{- end }}
+
+{{- define "hearth.storagePod" -}}
+{{- $postgres := .root.Values.postgres -}}
+{{- $objects := .values.objects -}}
+metadata:
+  {{- include "hearth.podMeta" . | nindent 2 }}
+spec:
+  {{- include "hearth.podSpec" . | nindent 2 }}
+  securityContext:
+    {{- include "hearth.nobody" .root | nindent 4 }}
+  terminationGracePeriodSeconds: 60
+  initContainers:
+    - {{- include "hearth.configure" . | nindent 6 }}
+    {{- if .root.Values.tls.enabled }}
+    - {{- include "hearth.certify" . | nindent 6 }}
+    {{- end }}
+  containers:
+    - {{- include "hearth.container" . | nindent 6 }}
+      # The Service needs a moment to forget a pod; until then connections still arrive.
+      lifecycle:
+        preStop:
+          exec: {command: [sleep, "5"]}
+      {{- if $postgres.caSecretName }}
+      # This CA replaces the system's, because a URL from an operator's Secret has no sslrootcert.
+      env:
+        - {name: SSL_CERT_FILE, value: /etc/hearth/postgres-ca/ca.crt}
+        {{- if or (and (hasPrefix "https:" $objects.url) (not $objects.caSecretName)) (hasPrefix "https:" .root.Values.telemetry.otlpEndpoint) }}
+        - {name: SSL_CERT_DIR, value: /etc/ssl/certs}
+        {{- end }}
+      {{- end }}
+      ports:
+        - {name: http, containerPort: 7600}
+        - {name: admin, containerPort: 7680}
+      resources:
+        {{- toYaml .values.resources | nindent 8 }}
+      securityContext:
+        {{- include "hearth.unprivileged" .root | nindent 8 }}
+      volumeMounts:
+        - {name: config, mountPath: /etc/hearth/config, readOnly: true}
+        - {name: data, mountPath: /var/lib/hearth}
+        {{- range $name, $_ := .files }}
+        - {name: {{ $name }}, mountPath: /etc/hearth/{{ $name }}, readOnly: true}
+        {{- end }}
+        {{- if .root.Values.tls.enabled }}
+        {{- include "hearth.tlsMounts" . | nindent 8 }}
+        {{- end }}
+  volumes:
+    {{- include "hearth.configVolumes" . | nindent 4 }}
+    {{- if .root.Values.tls.enabled }}
+    {{- include "hearth.tlsVolumes" . | nindent 4 }}
+    {{- end }}
+    {{- range $name, $file := .files }}
+    - name: {{ $name }}
+      secret:
+        secretName: {{ first $file | quote }}
+        items: [{key: {{ last $file | quote }}, path: {{ last $file | quote }}}]
+    {{- end }}
+    - {name: data, emptyDir: {}}
 {{- end }}

@@ -1,4 +1,4 @@
-{{- /* `helm test`: creates a function, invokes it through the Service and deletes it.
+{{- /* `helm test`: lists buckets, tables and streams, creates a function, invokes it through the Service and deletes it.
      The pod has the release's own image, so the test needs no registry. */}}
 {{- $gateway := dict "root" . "values" .Values.gateway }}
 apiVersion: v1
@@ -6,7 +6,7 @@ kind: Pod
 metadata:
   name: {{ include "hearth.fullname" . }}-test
   labels:
-    {{- include "hearth.helperLabels" (dict "root" . "role" "test") | nindent 4 }}
+    {{- merge (include "hearth.helperLabels" (dict "root" . "role" "test") | fromYaml) .Values.commonLabels | toYaml | nindent 4 }}
   annotations:
     helm.sh/hook: test
     # The pod stays until the next test, so that its log can be read.
@@ -26,6 +26,11 @@ spec:
         # The clients' CA is created by the cluster, so the chart cannot give it to this pod.
         - --no-verify-ssl
         - --runtime={{ .Values.test.runtime }}
+        {{- range $service, $server := .Values.externalStorage }}
+        {{- if or $.Values.storage.enabled $server.url }}
+        - --storage={{ $service }}
+        {{- end }}
+        {{- end }}
       env:
         - name: HEARTH_ACCESS_KEY_ID
           valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" . }}, key: access-key-id}}
