@@ -1,5 +1,5 @@
 # The suites that are too slow for every change, and the audit of dependencies, whose advisories change without a commit.
-# Not here: `extremes` needs a larger machine, `kubernetes` a cluster, and `apps` a collection of applications.
+# Not here: `extremes` and `kubernetes` need a larger machine, and `apps` a collection of applications.
 name: Nightly
 
 on:

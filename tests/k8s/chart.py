@@ -14,12 +14,13 @@ import time
 import boto3
 
 CHART = pathlib.Path(__file__).resolve().parents[2] / "deploy" / "helm"
+STATELESS_ROLES = ("gateway", "storage")
 ROLES = ("controller", "worker", "gateway", "storage", "postgres")
 # Without a domain, the cluster's URLs have this port, so the tests cannot choose another.
 PORT = 9100
-NEEDS = f"""make test SUITE=kubernetes needs
+NEEDS = f"""make test SUITE=kubernetes IMAGE=REPOSITORY:TAG needs
 - kubectl and helm (3.14 or newer) on PATH, and a current cluster. The tests create namespaces there and delete them
-- the image of `make dist` on its nodes, or IMAGE=REPOSITORY:TAG that they can pull (deploy/helm/README.md)
+- that image of `make dist` on its nodes, or in a registry (deploy/helm/README.md)
 - the local port {PORT}
 VALUES=FILE adds values for the cluster, such as a storage class.
 Missing: """
@@ -83,6 +84,8 @@ class Namespace:
         run("kubectl", "label", "namespace", self.name, f"pod-security.kubernetes.io/enforce={level}")
 
     def delete(self):
+        # A namespace that still has pods waits for half of their grace period, which is 16 minutes.
+        self.kubectl("delete", "statefulsets,deployments,pods", "--all", "--cascade=foreground", "--timeout=10m")
         run("kubectl", "delete", "namespace", self.name, "--timeout=10m")
 
     def kubectl(self, *words, **options):
@@ -105,6 +108,7 @@ class Release(Namespace):
 
     def install(self):
         self.helm("install", "hearth", CHART, *values(), "--wait", "--timeout=10m")
+        self.rolled_out()
 
     def upgrade(self, round):
         """Replaces every pod, as an upgrade to another image does."""
@@ -115,8 +119,18 @@ class Release(Namespace):
         self.rolled_out()
 
     def rolled_out(self):
+        """Waits until the autoscaler's limits hold, all new pods are ready, and all old ones have ended."""
+        for autoscaler in self.get("horizontalpodautoscalers")["items"]:
+            allowed = range(autoscaler["spec"]["minReplicas"], autoscaler["spec"]["maxReplicas"] + 1)
+            until(lambda allowed=allowed: self.workers() in allowed, f"the number of workers is in {allowed}")
         for role in ROLES:
-            self.kubectl("rollout", "status", f"statefulset/hearth-{role}", "--timeout=15m")
+            kind = "deployment" if role in STATELESS_ROLES else "statefulset"
+            self.kubectl("rollout", "status", f"{kind}/hearth-{role}", "--timeout=15m")
+        is_ending = lambda pod: "deletionTimestamp" in pod["metadata"]
+        until(lambda: not any(map(is_ending, self.get("pods")["items"])), "the old pods have ended")
+
+    def workers(self):
+        return self.get("statefulset", "hearth-worker")["spec"]["replicas"]
 
     def test(self):
         """Runs `helm test` and returns its output with the log of the pod."""
@@ -124,12 +138,11 @@ class Release(Namespace):
 
     def operate(self, command):
         """Runs a command of `hearth` as an operator, in the pod of a controller. Returns its output."""
-        certify = "hearth ca issue --ca /etc/hearth/ca --cluster-id $(sed -n 's/^cluster_id = \"\\(.*\\)\"/\\1/p' /etc/hearth/config/controller.toml)"
-        script = (
-            f"{certify} --role operator --life 5m --out /var/lib/hearth/operator >&2; "
-            f"hearth {command} --controller 127.0.0.1:7400 --tls-dir /var/lib/hearth/operator"
-        )
-        return self.kubectl("exec", "hearth-controller-0", "-c", "controller", "--", "sh", "-c", script).stdout
+        return self.kubectl("exec", "hearth-controller-0", "--", "hearth", *command.split()).stdout
+
+    def nodes(self, role):
+        """Returns the nodes of a role that `hearth nodes` lists."""
+        return [node for node in json.loads(self.operate("nodes --json"))["nodes"] if node["role"] == role]
 
     def pods(self, role):
         return self.get("pods", "-l", f"app.kubernetes.io/component={role}")["items"]

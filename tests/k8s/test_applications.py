@@ -1,6 +1,9 @@
 """Applications on a release with default values."""
 
 import json
+import os
+import signal
+import subprocess
 
 from album import get, with_sam
 from chart import CHART, client, run
@@ -62,20 +65,36 @@ def test_the_data_outlives_the_pods_of_the_storage_and_its_database(release, alb
     album.use()
 
 
-def test_the_storage_is_restored_from_a_backup(release, album, tmp_path):
-    """Follows the chart's README."""
+def test_one_command_restores_a_backup(release, album, tmp_path):
     album.use()
-    backup = "/var/lib/hearth/backup.tar"
-    print(release.operate(f"storage backup --out {backup} --address hearth-storage:7600"))
-    release.kubectl("cp", f"hearth-controller-0:{backup}", tmp_path / "backup.tar")
-    saved = album.photos
+    backup, saved = tmp_path / "backup.tar", album.photos
+    print(release.operate("backup /var/lib/hearth/manual.tar"))
+    release.kubectl("cp", "hearth-controller-0:/var/lib/hearth/manual.tar", backup)
+    album.use()
+    with release.forwarded() as env:
+        client(env, "sqs").create_queue(QueueName="newer")
+    restore = [CHART / "restore.sh", "--namespace", release.name, "--yes"]
+
+    (tmp_path / "part.tar").write_bytes(backup.read_bytes()[:-20_000])
+    rejected = run(*restore, tmp_path / "part.tar", check=False)
+    assert rejected.returncode != 0 and "nothing was changed" in rejected.stderr, rejected.stderr
+    release.rolled_out()
     album.use()
 
-    (commands,) = [part for part in (CHART / "README.md").read_text().split("```") if "hearth storage restore" in part]
-    run("bash", "-ec", commands.removeprefix("sh").replace("-n hearth ", f"-n {release.name} "), cwd=tmp_path)
+    with subprocess.Popen([*restore, backup], stdout=subprocess.PIPE, text=True, start_new_session=True) as interrupted:
+        assert "== Restoring the controllers\n" in interrupted.stdout
+        os.killpg(interrupted.pid, signal.SIGKILL)
+    print(run(*restore, backup).stdout)
+    query = "SELECT count(*) FROM pg_namespace WHERE nspname LIKE 'lost%'"
+    assert release.kubectl("exec", release.primary(), "--", "psql", "hearth", "-Atc", query).stdout == "1\n"
+    # The controllers that joined must also start a second time.
+    release.kubectl("delete", "pod", "-l", "app.kubernetes.io/component=controller")
     release.rolled_out()
     album.photos = saved
     album.use()
+    with release.forwarded() as env:
+        assert "QueueUrls" not in client(env, "sqs").list_queues(QueueNamePrefix="newer")
+    assert "3 of 3 controllers respond" in release.operate("doctor")
 
 
 def test_a_published_runtime_replaces_that_of_the_image(release, tmp_path):

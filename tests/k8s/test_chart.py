@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from chart import CHART, PORT, ROLES, Load, client, run
+from chart import CHART, PORT, ROLES, Load, client, run, until
 
 
 def test_a_function_is_invoked_through_the_service(release):
@@ -80,7 +80,28 @@ def test_nodes_are_listed_where_they_are_reached(release):
     nodes = release.operate("nodes")
     print(nodes)
     assert "0.0.0.0" not in nodes
-    assert f"hearth-gateway-0.hearth-gateway.{release.name}.svc" in nodes
+    assert f"hearth-worker-0.hearth-worker.{release.name}.svc" in nodes
+    addresses = {f"{pod['status']['podIP']}:{PORT}" for pod in release.pods("gateway")}
+    assert {node["addr"] for node in release.nodes("gateway")} == addresses
+
+
+def test_doctor_and_the_test_fail_without_storage(release):
+    findings = release.operate("doctor")
+    print(findings)
+    assert re.search("ok +storage +PostgreSQL has 3 copies", findings)
+    release.kubectl("scale", "deployment/hearth-storage", "--replicas=0")
+    try:
+        until(lambda: not release.pods("storage"), "the storage nodes have ended")
+        doctor = release.kubectl("exec", "hearth-controller-0", "--", "hearth", "doctor", check=False)
+        print(doctor.stdout)
+        assert doctor.returncode != 0 and re.search(
+            rf"FAIL +storage .*\n +fix: `kubectl -n {release.name} ", doctor.stdout
+        )
+        assert release.helm("test", "hearth", check=False).returncode != 0
+        assert "dynamodb" in release.kubectl("logs", "hearth-test").stdout
+    finally:
+        release.kubectl("scale", "deployment/hearth-storage", "--replicas=3")
+        release.rolled_out()
 
 
 def test_an_uninstalled_release_says_what_stays_and_comes_back_with_it(release, album):

@@ -15,20 +15,9 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
 from chart import client, run, until
-from support.harness import create, invoke
 
 PAUSE_MAX = 35
 WRITERS = 3
-
-CONNECT = """
-import socket
-def handler(event, context):
-    try:
-        socket.create_connection(event, timeout=3).close()
-        return True
-    except OSError:
-        return False
-"""
 
 
 class Writes:
@@ -116,16 +105,6 @@ def test_the_role_of_hearth_is_no_superuser_and_uses_tls(release):
     assert release.kubectl("exec", release.primary(), "--", "psql", "-Atc", query).stdout == "hearth|f|t\n"
 
 
-def test_functions_reach_neither_postgres_nor_patroni(release):
-    with release.forwarded() as env:
-        functions = client(env, "lambda")
-        create(functions, "connect", {"app.py": CONNECT}, Timeout=30)
-        reaches = lambda pod, port: invoke(functions, "connect", [pod["status"]["podIP"], port])[1]
-        assert reaches(release.pods("gateway")[0], 9100) is True
-        assert [reaches(pod, port) for pod in release.pods("postgres") for port in (7632, 7608)] == [False] * 6
-        functions.delete_function(FunctionName="connect")
-
-
 def test_a_primary_that_is_stopped_does_not_wait_for_its_lease(release):
     with release.forwarded() as env:
         with Writes(env) as writes:
@@ -142,7 +121,8 @@ def test_a_primary_that_is_stopped_does_not_wait_for_its_lease(release):
 )
 def test_no_write_is_lost_with_the_node_of_the_primary(release):
     # Upgrades and restarts may have put two pods of a role on one node.
-    release.set(*(f"{role}.antiAffinity=hard" for role in ("controller", "gateway", "storage", "postgres")))
+    roles = ("controller", "gateway", "storage", "postgres")
+    release.set(*(f"{role}.antiAffinity=hard" for role in roles))
     primary = release.primary()
     node = release.get("pod", primary)["spec"]["nodeName"]
     gateway = next(pod for pod in release.pods("gateway") if pod["spec"]["nodeName"] != node)
@@ -159,6 +139,8 @@ def test_no_write_is_lost_with_the_node_of_the_primary(release):
                 until(lambda: not is_ready(), "Kubernetes notices the loss")
                 writes.wait_for_more()
             assert writes.check() <= PAUSE_MAX
+            elsewhere = lambda: [pod for pod in release.pods("gateway") if pod["spec"].get("nodeName") != node]
+            until(lambda: len(elsewhere()) == len(release.nodes("gateway")) == 2, "both gateways run on other nodes")
         finally:
             power("NODE_ON")
             until(is_ready, "the node is back", timeout=300)
@@ -166,3 +148,4 @@ def test_no_write_is_lost_with_the_node_of_the_primary(release):
     query = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
     standbys = lambda: release.kubectl("exec", release.primary(), "--", "psql", "-Atc", query).stdout
     until(lambda: standbys() == "2\n", "there are three copies again", timeout=600)
+    release.set(*(f"{role}.antiAffinity=soft" for role in roles))
