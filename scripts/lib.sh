@@ -1,6 +1,8 @@
 # shellcheck shell=bash
 # Functions that the scripts behind the make targets share. Source this file from the root of the repository.
 
+[ "$(uname -s)" = Linux ] || { echo "Hearth needs Linux: open this folder in its dev container (.devcontainer)." >&2; exit 2; }
+
 PROFILE=${PROFILE:-debug}
 JOBS=${JOBS:-$(nproc)}
 RUNTIMES=target/runtimes
@@ -25,6 +27,7 @@ unavailable() {
 }
 
 has() { command -v "$1" >/dev/null; }
+is_debian() { grep -qsx 'ID=debian' /etc/os-release; }
 
 # Asks for sudo's password now, and keeps it valid until this script exits, so that scripts/as-root never asks after a long build.
 authorize_sudo() {
@@ -34,6 +37,27 @@ authorize_sudo() {
   is_sudo_authorized=yes
   # The outer subshell detaches the loop, so that `wait` does not wait for it.
   (until timeout 50 tail --pid=$$ -f /dev/null; do sudo -n -v || break; done </dev/null >/dev/null 2>&1 &)
+}
+
+# check_machine GIB FOLDER: exits with one line if this machine cannot run sandboxes, or lacks GIB of disk for a first build in FOLDER.
+check_machine() {
+  local kernel cgroup=/sys/fs/cgroup free_gib
+  kernel=$(uname -r)
+  printf '5.12\n%s\n' "$kernel" | sort -V -C || fail "Sandboxes need Linux 5.12 or later, and this is $kernel."
+  [[ $(uname -m) =~ ^(x86_64|aarch64)$ ]] || fail "Hearth needs an x86-64 or ARM64 machine, and this is $(uname -m)."
+  awk '/^MemTotal:/ { exit $2 < 3500000 }' /proc/meminfo || fail "The build needs 4 GB of memory, and this machine has less."
+  free_gib=$(df --output=avail --block-size=1G "$([ -e target ] && echo target/ || echo .)" | tail -n1)
+  [ -d "$2" ] || [ "$free_gib" -ge "$1" ] || fail "The build needs at least $1 GiB of disk, and $((free_gib)) are free here."
+  grep -qsv '^0$' /proc/sys/user/max_user_namespaces || fail "Sandboxes need user namespaces: set the sysctl user.max_user_namespaces."
+  authorize_sudo
+  scripts/as-root unshare --mount --net true 2>/dev/null || fail "Root cannot create namespaces here: a container must be privileged."
+  if [ -e $cgroup/cgroup.controllers ]; then
+    grep -qw memory $cgroup/cgroup.controllers || cgroup=""
+  else
+    cgroup+=/memory
+  fi
+  scripts/as-root test -w "$cgroup/cgroup.procs" ||
+    fail "Sandboxes need the memory controller in a writable /sys/fs/cgroup: a container must be privileged, and WSL must be version 2."
 }
 
 # dispatch VARIABLE CHOICE: calls the function task_CHOICE of the script. VARIABLE is the argument of make that holds the choice.
@@ -62,7 +86,8 @@ profile_flag() { [ "$PROFILE" != release ] || echo --release; }
 prepare() {
   [ -z "${is_prepared-}" ] || return 0
   is_prepared=yes
-  authorize_sudo
+  is_debian || fail "The tests install packages of Debian 12: run them there, or in the dev container (.devcontainer)."
+  check_machine 10 "target/$PROFILE"
   run scripts/setup
   if [ "$PROFILE" = release ]; then build_release; else build_debug; fi
   run scripts/as-root "target/$PROFILE/hearth" runtime install python3.11 provided.al2023 criu gvisor --runtimes-dir $RUNTIMES
