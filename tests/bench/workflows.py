@@ -136,7 +136,8 @@ def waiting():
 
 
 def map_():
-    with running(extra=ANY_KEY) as cluster:
+    # With two workers, each node has its own process.
+    with running(workers=2, extra=ANY_KEY) as cluster:
         flows, s3 = Workflows(cluster), cluster.client(service="s3")
         s3.create_bucket(Bucket="objects")
         with concurrent.futures.ThreadPoolExecutor(8) as pool:
@@ -160,8 +161,8 @@ def map_():
         assert counts["succeeded"] == counts["resultsWritten"] == OBJECTS
         print(f"A distributed Map over {OBJECTS:,} objects: {time.monotonic() - began:.0f} s")
         for role, column in zip(("gateway", "controller"), zip(*samples, strict=True), strict=True):
-            quarters = [max(column[: len(column) * quarter // 4 + 1]) for quarter in range(5)]
-            print(f"The {role}'s peak in MiB, at the start and after each quarter: {quarters}")
+            peaks = [max(column[: len(column) * part // 8 + 1]) for part in range(9)]
+            print(f"The {role}'s peak in MiB, at the start and after each eighth: {peaks}")
 
 
 if __name__ == "__main__":
