@@ -333,8 +333,8 @@ pub(crate) async fn start_worker(
         .runtimes_dir
         .join(hearth_worker::runtimes::recipe::CRIU);
     native.criu_root = Some(criu.join("root"));
-    native.allow_no_cgroups = options.allow_no_cgroups;
-    native.is_cgroup_delegated = options.delegated_cgroup;
+    native.cgroups.is_optional = options.allow_no_cgroups;
+    native.cgroups.is_delegated = options.delegated_cgroup;
     native.network = options.network.native();
     let state_dir = native.state_dir.join("oci");
     let driver = NativeDriver::open(native)

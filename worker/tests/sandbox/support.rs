@@ -53,7 +53,7 @@ pub(crate) fn config(worker_id: &str) -> NativeConfig {
     config.state_dir = std::env::temp_dir().join(worker_id);
     // Use a tmpfs for `/tmp`, because disk images are covered by a separate test.
     config.scratch_dir = None;
-    config.is_cgroup_delegated = delegated_cgroup().is_some();
+    config.cgroups.is_delegated = delegated_cgroup().is_some();
     config
 }
 

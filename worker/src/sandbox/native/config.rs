@@ -32,6 +32,18 @@ pub enum Network {
     EgressIfPossible(NetworkConfig),
 }
 
+/// The options for the cgroups of sandboxes.
+#[derive(Debug, Clone, Copy)]
+pub struct CgroupConfig {
+    /// The number of cgroups created in advance. One more is always being created. Default 8.
+    pub pool: usize,
+    /// Whether the driver runs without memory, process and CPU limits on a host without cgroups.
+    /// For development only. Default false.
+    pub is_optional: bool,
+    /// Whether sandboxes are below the cgroup of this process, with cgroup v2. Default false.
+    pub is_delegated: bool,
+}
+
 /// The options of the native driver.
 #[derive(Debug, Clone)]
 pub struct NativeConfig {
@@ -52,8 +64,8 @@ pub struct NativeConfig {
     pub netns_pool: usize,
     /// The network that sandboxes can reach. Default [`Network::Isolated`].
     pub network: Network,
-    /// The number of cgroups created in advance. One more is always being created. Default 8.
-    pub cgroup_pool: usize,
+    /// The cgroups of sandboxes.
+    pub cgroups: CgroupConfig,
     /// The directory for the images that become `/tmp`, on a disk. Each worker needs its own.
     /// Without the directory, or where images cannot be created, `/tmp` is a tmpfs. A tmpfs is
     /// charged to the function's memory. Default `/var/lib/hearth/<worker id>/scratch`.
@@ -61,11 +73,6 @@ pub struct NativeConfig {
     /// The number of `/tmp` disk images of the default size that are created in advance. One more
     /// is always being created. Default 4.
     pub scratch_pool: usize,
-    /// Whether the driver runs without memory, process and CPU limits on a host without cgroups.
-    /// For development only. Default false.
-    pub allow_no_cgroups: bool,
-    /// Whether sandboxes are below the cgroup of this process, with cgroup v2. Default false.
-    pub is_cgroup_delegated: bool,
     /// The root of the pack with CRIU, which may be installed later. Without it there are no
     /// snapshots. Default `None`.
     pub criu_root: Option<PathBuf>,
@@ -83,11 +90,13 @@ impl NativeConfig {
             sandboxes_max: 2048,
             netns_pool: 8,
             network: Network::Isolated,
-            cgroup_pool: 8,
+            cgroups: CgroupConfig {
+                pool: 8,
+                is_optional: false,
+                is_delegated: false,
+            },
             scratch_dir: Some(Path::new("/var/lib/hearth").join(worker_id).join("scratch")),
             scratch_pool: 4,
-            allow_no_cgroups: false,
-            is_cgroup_delegated: false,
             criu_root: None,
         }
     }
@@ -119,8 +128,8 @@ impl NativeConfig {
                 "sandboxes_max must be at least 1, and its uid ranges must stay below 2^32",
             );
         }
-        if [self.netns_pool, self.cgroup_pool, self.scratch_pool].contains(&0) {
-            return invalid("netns_pool, cgroup_pool and scratch_pool must be at least 1");
+        if [self.netns_pool, self.cgroups.pool, self.scratch_pool].contains(&0) {
+            return invalid("netns_pool, cgroups.pool and scratch_pool must be at least 1");
         }
         Ok(())
     }

@@ -88,10 +88,10 @@ impl NativeDriver {
     /// [`DriverError::Unsupported`] with the first fatal diagnosis, or the step that failed.
     pub async fn open(config: NativeConfig) -> Result<Self, DriverError> {
         config.validate()?;
-        let hierarchy = cgroup::detect(&config.worker_id, config.is_cgroup_delegated);
+        let hierarchy = cgroup::detect(&config.worker_id, config.cgroups.is_delegated);
         let mut diagnoses = diagnose(
             hierarchy.as_ref().err().map(String::as_str),
-            config.allow_no_cgroups,
+            config.cgroups.is_optional,
         );
         if let Some(found) = diagnoses.iter().find(|found| found.fatal) {
             return Err(DriverError::Unsupported(found.message.clone()));
@@ -112,7 +112,7 @@ impl NativeDriver {
         let hierarchy: Option<Arc<dyn CgroupHierarchy>> = hierarchy.ok().map(Arc::from);
         let groups = match &hierarchy {
             Some(hierarchy) => {
-                Some(group_pool(Arc::clone(hierarchy), cleaner.clone(), config.cgroup_pool).await?)
+                Some(group_pool(Arc::clone(hierarchy), cleaner.clone(), config.cgroups.pool).await?)
             }
             None => None,
         };

@@ -42,7 +42,7 @@ pub(in crate::sandbox) mod step;
 mod supervise;
 pub(in crate::sandbox) mod wire;
 
-pub use config::{NativeConfig, Network, SpawnerCommand};
+pub use config::{CgroupConfig, NativeConfig, Network, SpawnerCommand};
 pub use diagnosis::diagnose_host;
 pub use driver::NativeDriver;
 pub use network::{Destination, DestinationError, NetworkConfig};
