@@ -45,7 +45,11 @@ enum DaySelector {
 impl Cron {
     /// Parses the six fields. One of the two fields for days must be `?`.
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let fields: Vec<&str> = text.split_whitespace().collect();
+        // AWS's own samples have a comma after each field: `5, 0, 1, *, ?, *`.
+        let fields = text.split_whitespace();
+        let fields: Vec<&str> = fields
+            .map(|field| field.strip_suffix(',').unwrap_or(field))
+            .collect();
         let [minutes, hours, day, month, weekday, years] = fields[..] else {
             return None;
         };
