@@ -442,6 +442,7 @@ pub(crate) fn builder() -> reqwest::ClientBuilder {
     reqwest::Client::builder()
         .user_agent(concat!("hearth/", env!("CARGO_PKG_VERSION")))
         .connect_timeout(CONNECT_TIMEOUT)
+        .pool_idle_timeout(crate::storage_node::IDLE_TIMEOUT)
         // Do not follow redirects, because they would lead to a host that the operator did not
         // configure.
         .redirect(Policy::none())

@@ -35,7 +35,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const ATTEMPT_EVERY: Duration = Duration::from_millis(250);
 const ATTEMPTS_MAX: usize = 8;
 /// Idle connections are closed before the server closes them, which it does after 60 seconds.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_MAX: usize = 256;
 /// The interval of TCP keepalive probes.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
