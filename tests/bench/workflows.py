@@ -155,12 +155,16 @@ def map_():
         )
         execution, began, samples = flows.start(flows.create(chain(All=state))), time.monotonic(), []
         while flows.api.describe_execution(executionArn=execution)["status"] == "RUNNING":
-            samples.append([memory_mib(cluster, role) for role in ("gateway", "controller")])
+            store = int(metric(cluster.nodes("controller")[0], "hearth_account_store_bytes")) >> 20
+            samples.append([memory_mib(cluster, "gateway"), memory_mib(cluster, "controller"), store])
             time.sleep(0.5)
-        counts = flows.api.describe_map_run(mapRunArn=flows.output(execution)["MapRunArn"])["itemCounts"]
+        run = flows.api.list_map_runs(executionArn=execution)["mapRuns"][0]["mapRunArn"]
+        failed = flows.executions(mapRunArn=run, statusFilter="FAILED")
+        assert not failed, flows.ended(failed[0]["executionArn"])
+        counts = flows.api.describe_map_run(mapRunArn=run)["itemCounts"]
         assert counts["succeeded"] == counts["resultsWritten"] == OBJECTS
         print(f"A distributed Map over {OBJECTS:,} objects: {time.monotonic() - began:.0f} s")
-        for role, column in zip(("gateway", "controller"), zip(*samples, strict=True), strict=True):
+        for role, column in zip(("gateway", "controller", "metadata store"), zip(*samples, strict=True), strict=True):
             peaks = [max(column[: len(column) * part // 8 + 1]) for part in range(9)]
             print(f"The {role}'s peak in MiB, at the start and after each eighth: {peaks}")
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use futures::future::try_join_all;
 use hearth_core::bounded::cache::Cache;
 use hearth_core::store::{Blob, JsonBody};
 use hearth_kit::durable::journal::{self, Page};
@@ -17,11 +18,11 @@ use hearth_kit::{Context, DocumentType, Error, NewDocument, StoredDocument, Tran
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use crate::DAY_MS;
 use crate::documents::Machine;
 use crate::execution::{Execution, ExecutionRecord, ListEntry, Summary};
 use crate::language::history::Event;
 use crate::language::run::Status;
-use crate::{DAY_MS, executions};
 
 /// The interval at which the closed executions of a state machine are archived.
 pub(crate) const PERIOD_MS: u64 = 30_000;
@@ -41,6 +42,8 @@ const FILTER_BYTES_PER_KEY: usize = 3;
 const FILTER_HASHES: u64 = 16;
 /// The number of executions that one transaction deletes.
 pub(crate) const DELETED: usize = 24;
+/// The number of such transactions at a time. One transaction deletes all their journals' marks.
+const CONCURRENT_DELETIONS: usize = 4;
 
 /// The document of a segment. Its name is `MACHINE:NUMBER`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -246,15 +249,16 @@ impl SegmentBuilder {
         &mut self,
         cx: &Context,
         stored: StoredDocument<ExecutionRecord>,
+        journal: Vec<Page<Event>>,
     ) -> Result<(), Error> {
         if stored.value.wakeup.is_some() {
             return Ok(());
         }
         let execution = Execution::read(cx, &stored.name, stored.value.clone()).await?;
         let (mut pages, mut events, mut bytes) = (Vec::new(), Vec::new(), 0);
-        let mut remaining = executions::all_pages(cx, &execution)
-            .await?
+        let mut remaining = journal
             .into_iter()
+            .chain([execution.snapshot.tail_page()])
             .peekable();
         while let Some(page) = remaining.next() {
             let entries = page.entries.load(cx).await?;
@@ -349,8 +353,14 @@ async fn collect(cx: &Context, machine: &str) -> Result<SegmentBuilder, Error> {
                 .iter()
                 .map(|entry| entry.value.0.key_in(&entry.name))
                 .collect();
-            for stored in cx.get_all::<ExecutionRecord>(&keys).await? {
-                builder.add(cx, stored).await?;
+            let records = cx.get_all::<ExecutionRecord>(&keys).await?;
+            // Many executions end at once, so a read for each in turn would never catch up.
+            let reads = records
+                .iter()
+                .map(|stored| journal::pages(cx, &stored.value.id, stored.value.pages));
+            let journals = try_join_all(reads).await?;
+            for (stored, journal) in records.into_iter().zip(journals) {
+                builder.add(cx, stored, journal).await?;
                 if builder.is_full() {
                     return Ok(builder);
                 }
@@ -367,15 +377,31 @@ async fn collect(cx: &Context, machine: &str) -> Result<SegmentBuilder, Error> {
     Ok(builder)
 }
 
-/// Moves closed executions into one segment. Returns whether there may be more.
+fn turn_name(cx: &Context, machine: &str) -> String {
+    format!("{}/archive/{machine}", cx.account())
+}
+
+/// Does one job's part of the archiving. Returns whether there may be more.
 pub(crate) async fn move_some(cx: &Context, name: &str) -> Result<bool, Error> {
-    let Some(_turn) = cx
-        .part::<crate::Turns>()
-        .take(format!("{}/archive/{name}", cx.account()))
-        .await
-    else {
-        return Ok(false);
-    };
+    match cx.part::<crate::Turns>().take(turn_name(cx, name)).await {
+        Some(_turn) => write_segment(cx, name).await,
+        None => Ok(false),
+    }
+}
+
+/// Archives all closed executions of a state machine, in at most `segments` segments.
+pub(crate) async fn catch_up(cx: &Context, name: &str, segments: usize) -> Result<(), Error> {
+    let _turn = cx.part::<crate::Turns>().0.lock(turn_name(cx, name)).await;
+    for _ in 0..segments {
+        if !Box::pin(write_segment(cx, name)).await? {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Moves closed executions into one segment. Returns whether there may be more.
+async fn write_segment(cx: &Context, name: &str) -> Result<bool, Error> {
     let Some(mut machine) = cx
         .get::<Machine>(name)
         .await?
@@ -413,13 +439,18 @@ pub(crate) async fn move_some(cx: &Context, name: &str) -> Result<bool, Error> {
     }
     // If this is interrupted, the remaining executions are archived again, and the copies are equal.
     let mut is_complete = true;
-    for some in builder.moved.chunks(DELETED) {
-        is_complete &= delete_executions(cx, some, cx.plan()).await?;
+    for many in builder.moved.chunks(CONCURRENT_DELETIONS * DELETED) {
+        let deletions = many
+            .chunks(DELETED)
+            .map(|some| delete_executions(cx, some, cx.plan()));
+        is_complete &= !try_join_all(deletions).await?.contains(&false);
+        delete_journals(cx).await?;
     }
     Ok(is_full || !is_complete)
 }
 
-/// Deletes the documents of executions with `plan`. Returns `false` if one of them has changed.
+/// Deletes the documents of executions with `plan`, and marks their journals for [`delete_journals`].
+/// Returns `false` if one of them has changed.
 pub(crate) async fn delete_executions(
     cx: &Context,
     all: &[StoredDocument<ExecutionRecord>],
@@ -432,11 +463,7 @@ pub(crate) async fn delete_executions(
             plan.write(NewDocument::new(&stored.value.id, &ObsoleteJournal {}))?;
         }
     }
-    let is_deleted = cx.commit(plan).await?;
-    if is_deleted && all.iter().any(|stored| stored.value.pages > 0) {
-        delete_journals(cx).await?;
-    }
-    Ok(is_deleted)
+    cx.commit(plan).await
 }
 
 /// The mark of a journal whose execution is deleted. Its name is the journal's id.
@@ -448,18 +475,16 @@ impl DocumentType for ObsoleteJournal {
 }
 
 /// Deletes the journals that are marked as obsolete.
-async fn delete_journals(cx: &Context) -> Result<(), Error> {
+pub(crate) async fn delete_journals(cx: &Context) -> Result<(), Error> {
     loop {
-        let (marks, more) = cx.scan::<ObsoleteJournal>("", None, DELETED).await?;
+        let (marks, more) = cx
+            .scan::<ObsoleteJournal>("", None, CONCURRENT_DELETIONS * DELETED)
+            .await?;
         if marks.is_empty() {
             return Ok(());
         }
-        futures::future::try_join_all(
-            marks
-                .iter()
-                .map(|mark| journal::delete::<Event>(cx, &mark.name)),
-        )
-        .await?;
+        let ids = marks.iter().map(|mark| mark.name.as_str()).collect();
+        journal::delete_all::<Event>(cx, ids).await?;
         let mut plan = cx.plan();
         marks
             .iter()

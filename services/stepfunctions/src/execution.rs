@@ -363,6 +363,14 @@ impl Execution {
 }
 
 impl Snapshot {
+    /// Returns the events after the journal as the last page of the history.
+    pub(crate) fn tail_page(&self) -> Page<Event> {
+        Page {
+            number: self.run.events,
+            entries: Content::Inline(self.tail.clone()),
+        }
+    }
+
     /// Returns a small value for a record in memory, whose state is kept apart.
     pub(crate) fn placeholder(input: &Payload) -> Content<Self> {
         Content::Inline(Self {

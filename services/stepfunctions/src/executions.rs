@@ -653,10 +653,7 @@ pub(crate) async fn all_pages(
     execution: &Execution,
 ) -> Result<Vec<Page<Event>>, Error> {
     let mut pages = journal::pages(cx, &execution.record.id, execution.record.pages).await?;
-    pages.push(Page {
-        number: execution.snapshot.run.events,
-        entries: Content::Inline(execution.snapshot.tail.clone()),
-    });
+    pages.push(execution.snapshot.tail_page());
     Ok(pages)
 }
 

@@ -27,7 +27,7 @@ use crate::map_run::{self, ChildResult, ChildSlot, Count, MapRun, ResultEntry};
 use crate::model::codes;
 use crate::names::{self, task_request_id};
 use crate::versions::Selection;
-use crate::{Turns, drive, jobs};
+use crate::{Turns, archive, drive, jobs};
 
 /// The maximum number of running children. AWS allows 10,000.
 const CONCURRENCY_MAX: usize = 1_000;
@@ -36,6 +36,10 @@ const ROUND_CHILDREN: usize = 64;
 const CONCURRENT_STARTS: usize = 16;
 /// The number of rounds after which a job lets others run.
 const ROUNDS: usize = 50;
+/// The number of children after which a run archives those that have ended, and the most segments
+/// that it writes for that. So it cannot fill the controllers' memory faster than the archive empties it.
+const ARCHIVE_EVERY: u32 = 500;
+const ARCHIVE_SEGMENTS: usize = 32;
 const ITEMS_PAGE_BYTES: usize = 128 << 10;
 const RESULTS_PAGE_BYTES: usize = 32 << 10;
 /// The size from which a file of results is written.
@@ -361,6 +365,9 @@ impl Driver<'_> {
             std::mem::replace(&mut run.progress.confirmed, run.progress.next)..run.progress.next;
         if indexes.is_empty() {
             return Ok(false);
+        }
+        if indexes.start / ARCHIVE_EVERY != indexes.end / ARCHIVE_EVERY {
+            archive::catch_up(self.cx, &self.plan.workflow.name, ARCHIVE_SEGMENTS).await?;
         }
         let machine = Machine::find_active(self.cx, &self.plan.workflow.name).await?;
         let mut starts = Vec::new();

@@ -76,7 +76,9 @@ async fn delete_executions(
     let keys: Vec<&str> = found.iter().map(|stored| stored.name.as_str()).collect();
     let mut plan = cx.plan();
     plan.unchanged(machine);
-    Ok(!archive::delete_executions(cx, &cx.get_all(&keys).await?, plan).await? || has_more)
+    let is_deleted = archive::delete_executions(cx, &cx.get_all(&keys).await?, plan).await?;
+    archive::delete_journals(cx).await?;
+    Ok(!is_deleted || has_more)
 }
 
 /// Deletes some documents of one type. Returns whether more remain.

@@ -1,5 +1,6 @@
 //! Journals: lists of entries that only grow. Each page is a document, and a large one is a blob.
 
+use futures::future::try_join_all;
 use hearth_core::store::Blob;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -8,7 +9,7 @@ use super::{Content, INLINE_MAX_BYTES};
 use crate::{Context, DocumentType, Error, NewDocument, StoredDocument, TransactionBuilder};
 
 /// The number of pages that one transaction deletes.
-const DELETED_PAGES: usize = 50;
+const DELETED_PAGES: usize = 96;
 
 /// The entry of one kind of journal.
 pub trait Entry: Serialize + DeserializeOwned + Send + Sync {
@@ -111,18 +112,31 @@ pub async fn entries<E: Entry>(cx: &Context, journal: &str, count: u32) -> Resul
 /// # Errors
 /// The store fails.
 pub async fn delete<E: Entry>(cx: &Context, journal: &str) -> Result<(), Error> {
-    let prefix = format!("{journal}/");
-    loop {
-        let (pages, more) = cx.scan::<Page<E>>(&prefix, None, DELETED_PAGES).await?;
-        if !pages.is_empty() {
-            let mut plan = cx.plan();
-            pages
-                .iter()
-                .for_each(|page| plan.remove::<Page<E>>(&page.name));
+    delete_all::<E>(cx, vec![journal]).await
+}
+
+/// Deletes all pages of some journals, which share transactions.
+///
+/// # Errors
+/// The store fails.
+pub async fn delete_all<E: Entry>(cx: &Context, mut journals: Vec<&str>) -> Result<(), Error> {
+    while !journals.is_empty() {
+        let prefixes: Vec<_> = journals.iter().map(|id| format!("{id}/")).collect();
+        // Each journal gets an equal part of the transaction.
+        let limit = (DELETED_PAGES / journals.len()).max(1);
+        let scans = prefixes
+            .iter()
+            .take(DELETED_PAGES)
+            .map(|prefix| cx.scan::<Page<E>>(prefix, None, limit));
+        let (found, mut plan) = (try_join_all(scans).await?, cx.plan());
+        for page in found.iter().flat_map(|(pages, _)| pages) {
+            plan.remove::<Page<E>>(&page.name);
+        }
+        if found.iter().any(|(pages, _)| !pages.is_empty()) {
             cx.commit(plan).await?;
         }
-        if !more {
-            return Ok(());
-        }
+        let mut found = found.iter();
+        journals.retain(|_| found.next().is_none_or(|(_, has_more)| *has_more));
     }
+    Ok(())
 }

@@ -10,11 +10,12 @@ use std::task::{Poll, Waker};
 use hearth_core::store::DocumentQuery;
 use hearth_kit::durable::jobs::run_due;
 use hearth_kit::testing::{TestClient, fake_service};
-use hearth_kit::{InMemoryPlatform, Platform as _};
+use hearth_kit::{InMemoryPlatform, Platform as _, StoredDocument};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::DAY_MS;
+use crate::execution::ExecutionRecord;
 use crate::jobs::WorkflowJob;
 
 /// Polls a future at most `polls` times, and then drops it, as a gateway that dies does.
@@ -328,6 +329,34 @@ fn closed_executions_leave_the_store_and_stay_available() {
     hearth_kit::run(fixture.client.service.run_periodic_task(&fixture.client.cx)).unwrap();
     assert_eq!(fixture.list(json!({})), [""; 0]);
     fixture.client.ok("StartExecution", again);
+}
+
+#[test]
+fn a_distributed_map_does_not_outrun_the_archive() {
+    let config = json!({"Mode": "DISTRIBUTED", "ExecutionType": "STANDARD"});
+    let processor =
+        json!({"ProcessorConfig": config, "StartAt": "I", "States": {"I": {"Type": "Succeed"}}});
+    let fixture = Fixture::new(
+        &json!({"A": {"Type": "Map", "MaxConcurrency": 100, "ItemProcessor": processor, "End": true}}),
+    );
+    let items: Value = (0..600).collect();
+    let execution = fixture.start("e", &items);
+    // The archive's own job is not due within this time.
+    for _ in 0..100 {
+        fixture.work(usize::MAX);
+        fixture
+            .client
+            .memory
+            .advance(crate::archive::PERIOD_MS / 120);
+    }
+    assert_eq!(
+        fixture.client.ok("DescribeExecution", execution)["output"],
+        items.to_string()
+    );
+    let mut stored = 0;
+    let count = |_: StoredDocument<ExecutionRecord>| stored += 1;
+    hearth_kit::run(fixture.client.cx.each("", count)).unwrap();
+    assert!(stored < 300, "{stored}");
 }
 
 #[test]
