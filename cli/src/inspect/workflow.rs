@@ -150,7 +150,7 @@ fn elapsed(span: (f64, f64)) -> String {
 }
 
 /// Writes the explanation of an execution that [`read`] has returned. Returns the request id of the
-/// invocation that made it fail, if any.
+/// invocation that failed last, if any.
 pub(super) fn render(screen: &mut Screen, execution: &Value) -> Option<String> {
     let (arn, status) = (text(&execution["executionArn"]), text(&execution["status"]));
     let style = match status {
@@ -167,12 +167,20 @@ pub(super) fn render(screen: &mut Screen, execution: &Value) -> Option<String> {
         style.cell(status),
         Style::Bold.cell(name),
         Style::Dim.cell(span.map(elapsed).unwrap_or_default()),
+        Style::Yellow.cell(match execution["redriveCount"].as_u64() {
+            None | Some(0) => String::new(),
+            Some(1) => "1 redrive".to_owned(),
+            Some(count) => format!("{count} redrives"),
+        }),
     ]);
     for part in [&execution["error"], &execution["cause"]]
         .into_iter()
         .filter_map(Value::as_str)
     {
-        screen.paragraph(Style::Plain.cell(" "), &truncate(part, CAUSE_CHARS));
+        screen.paragraph(
+            Style::Plain.cell(" "),
+            &truncate(&message(part), CAUSE_CHARS),
+        );
     }
     let all = visits(execution["events"].as_array().map_or(&[], Vec::as_slice));
     screen.heading(
@@ -188,7 +196,7 @@ pub(super) fn render(screen: &mut Screen, execution: &Value) -> Option<String> {
         .map(|visit| {
             let outcome = match (&visit.error, visit.has_exited) {
                 (None, true) => Style::Green.cell("ok"),
-                (Some(error), true) => Style::Yellow.cell(format!("caught {error}")),
+                (Some(error), true) => Style::Yellow.cell(format!("{error}, caught")),
                 (Some(error), false) => Style::Red.cell(error),
                 (None, false) if status == "RUNNING" => Style::Yellow.cell("running"),
                 (None, false) => Style::Red.cell("not completed"),
@@ -211,16 +219,33 @@ pub(super) fn render(screen: &mut Screen, execution: &Value) -> Option<String> {
         });
     screen.table("<<><", rows);
     suggest_redrive(screen, execution, &all);
-    let failed = all.iter().rfind(|visit| {
-        status != "SUCCEEDED"
-            && !visit.has_exited
-            && visit.invocation.is_some()
-            && visit
-                .error
-                .as_deref()
-                .is_some_and(|error| error != "aborted")
-    })?;
-    Some(hearth_gateway::task_request_id(arn, failed.invocation?))
+    Some(hearth_gateway::task_request_id(
+        arn,
+        failed_invocation(&all)?,
+    ))
+}
+
+/// Returns the event that scheduled the last failed invocation. An error that its own state has
+/// caught counts only if there is no other.
+fn failed_invocation(all: &[Visit]) -> Option<u32> {
+    let has_failed = |visit: &&Visit| {
+        visit
+            .error
+            .as_deref()
+            .is_some_and(|error| error != "aborted")
+    };
+    let failed = all
+        .iter()
+        .filter(has_failed)
+        .filter(|visit| visit.invocation.is_some());
+    failed.max_by_key(|visit| !visit.has_exited)?.invocation
+}
+
+/// Returns the message of a function's error, or any other cause as it is.
+fn message(cause: &str) -> String {
+    // Harmless: most other causes are not JSON.
+    let error = serde_json::from_str(cause).unwrap_or(Value::Null);
+    error["errorMessage"].as_str().unwrap_or(cause).to_owned()
 }
 
 fn suggest_redrive(screen: &mut Screen, execution: &Value, all: &[Visit]) {

@@ -73,6 +73,14 @@ def test_why_explains_a_failure_down_to_its_invocation(cluster, flows, function)
     assert any("redrive-execution" in line for line in lines) and any("app.py" in line for line in lines), lines
 
 
+def test_why_explains_a_caught_error(cluster, flows, function):
+    charge = task(function, Catch=[{"ErrorEquals": ["Declined"], "Next": "Done"}])
+    execution = flows.start(flows.create(chain(Charge=charge, Done={"Type": "Succeed"})), {"decline": True})
+    flows.output(execution)
+    printed = hearth(cluster, "why", execution).stdout
+    assert "Declined, caught" in printed and "app.py" in printed, printed
+
+
 def test_tasks_call_the_other_services(cluster, flows, sqs, s3, name):
     create_table(cluster.client(service="dynamodb"), name)
     s3.create_bucket(Bucket=name)
