@@ -17,7 +17,7 @@ use hearth_kit::{Context, Error};
 use parking_lot::Mutex;
 
 use crate::calls::{CallScope, Calls};
-use crate::execution::{self, Execution, NodeSources};
+use crate::execution::{self, Execution, ExecutionRecord, NodeSources};
 use crate::jobs::{self, PAUSE, Wakeup, WorkflowJob};
 use crate::language::data::Failure;
 use crate::language::run::{Child, Signal, TaskResult};
@@ -248,12 +248,14 @@ async fn follow_up(cx: &Context, execution: &Execution, news: &mut News) -> Resu
                     "The Task state in {} that was waiting for this execution was aborted.",
                     execution.identity.execution_arn
                 );
-                executions::abort(
-                    &owner,
-                    names::id_of(arn),
-                    &Failure::from_parts(None, Some(cause)),
-                )
-                .await?;
+                let key = names::id_of(arn);
+                let parent = owner
+                    .get::<ExecutionRecord>(key)
+                    .await?
+                    .and_then(|found| found.value.parent);
+                if parent.is_some_and(|parent| parent.may_stop) {
+                    executions::abort(&owner, key, &Failure::from_parts(None, Some(cause))).await?;
+                }
             }
         }
         news.stopped.push(child.clone());

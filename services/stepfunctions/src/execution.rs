@@ -104,6 +104,8 @@ impl<const IS_OPEN: bool> DocumentType for ListEntry<IS_OPEN> {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Parent {
     pub(crate) token: String,
+    /// Whether the task's role may stop this execution. If not, it outlives an aborted task.
+    pub(crate) may_stop: bool,
     /// Whether the task wants the input and the output as JSON instead of strings.
     pub(crate) wants_json: bool,
 }
@@ -183,6 +185,12 @@ pub(crate) struct StartRequest {
     pub(crate) parent: Option<Parent>,
     /// For a child of a Map Run: its place, and the name of the `Map` state.
     pub(crate) child: Option<(ChildSlot, String)>,
+}
+
+impl StartRequest {
+    pub(crate) fn slot(&self) -> Option<ChildSlot> {
+        self.child.as_ref().map(|(slot, _)| slot.clone())
+    }
 }
 
 /// An execution in memory.

@@ -20,7 +20,6 @@ use crate::language::expression::Identity;
 use crate::language::history::Event;
 use crate::language::run::{self, Outcome, Run, Status, TaskResult};
 use crate::language::step::{EVENTS_MAX, StepOutput};
-use crate::map_run::ChildSlot;
 use crate::model::{
     CloudWatchEventsExecutionDataDetails, DescribeExecutionInput, DescribeExecutionOutput,
     DescribeStateMachineForExecutionInput, DescribeStateMachineForExecutionOutput,
@@ -173,27 +172,29 @@ pub(crate) async fn create(
     Err(too_many_writers())
 }
 
+fn first_state(start: &PreparedStart) -> &str {
+    let (definition, child) = (&start.workflow.definition, start.request.child.as_ref());
+    let state = child.and_then(|(_, name)| definition.states.get(name));
+    match state.map(|state| &state.kind) {
+        Some(StateKind::Map(map)) => &map.start,
+        _ => &definition.start,
+    }
+}
+
 fn new_execution(cx: &Context, start: &PreparedStart) -> Execution {
     let (request, definition, now_ms) = (
         start.request.clone(),
         &start.workflow.definition,
         cx.platform.unix_ms(),
     );
-    let (slot, state) = request.child.unzip();
-    let first = match state
-        .and_then(|name| definition.states.get(&name))
-        .map(|state| &state.kind)
-    {
-        Some(StateKind::Map(map)) => &map.start,
-        _ => &definition.start,
-    };
+    let slot = request.slot();
     let deadline_ms = run::deadline_ms(
         definition,
         slot.as_ref().is_some_and(|slot| slot.is_express),
         now_ms,
     );
     let snapshot = Snapshot {
-        run: Run::new(first, start.input.clone(), deadline_ms),
+        run: Run::new(first_state(start), start.input.clone(), deadline_ms),
         tail: Vec::new(),
         map_runs: Vec::new(),
     };
@@ -543,13 +544,13 @@ pub(crate) async fn stop(
     })
 }
 
-/// Continues an execution that did not succeed. `slot` is the new place of a Map Run's child, which
+/// Continues an execution that did not succeed. `child` has the new place of a Map Run's child, which
 /// only its Map Run redrives. A request with the token of the last redrive changes nothing.
 pub(crate) async fn resume(
     cx: &Context,
     arn: &str,
     token: Option<&str>,
-    slot: Option<&ChildSlot>,
+    child: Option<&PreparedStart>,
 ) -> Result<Summary, Error> {
     let sources = NodeSources(Arc::clone(&cx.platform));
     let key = names::resource(cx, "execution", arn)?;
@@ -568,7 +569,7 @@ pub(crate) async fn resume(
             return Ok(execution.record.summary);
         }
         let now_ms = cx.platform.unix_ms();
-        let is_orphan = execution.record.summary.slot.is_some() && slot.is_none();
+        let is_orphan = execution.record.summary.slot.is_some() && child.is_none();
         let obstacle = redrive_obstacle(&execution, now_ms).or_else(|| {
             is_orphan.then(|| "Execution can only be redriven by its Map Run".to_owned())
         });
@@ -584,7 +585,7 @@ pub(crate) async fn resume(
             archive::restore(cx, &mut execution, pages, &mut plan).await?;
         }
         archive::supersede(cx, &machine, key, &mut plan).await?;
-        let output = apply_redrive(&mut execution, &sources, token, slot);
+        let output = apply_redrive(&mut execution, &sources, token, child);
         plan.require_revision::<ExecutionRecord>(key, stored.map(|stored| stored.revision));
         durable::Execution::save(&mut execution, cx, key, &mut plan).await?;
         if cx.commit(plan).await? {
@@ -600,17 +601,27 @@ fn apply_redrive(
     execution: &mut Execution,
     sources: &NodeSources,
     token: Option<&str>,
-    slot: Option<&ChildSlot>,
+    child: Option<&PreparedStart>,
 ) -> StepOutput {
     let (now_ms, summary) = (sources.0.unix_ms(), &mut execution.record.summary);
     summary.redrive = Some((summary.redrive.map_or(1, |(count, _)| count + 1), now_ms));
-    (summary.slot, execution.identity.redrive) = (slot.cloned(), summary.redrive);
+    (summary.slot, execution.identity.redrive) = (
+        child.and_then(|child| child.request.slot()),
+        summary.redrive,
+    );
     (execution.record.redrive_token, execution.record.parent) = (token.map(str::to_owned), None);
     let deadline_ms = run::deadline_ms(
         &execution.workflow.definition,
         execution.identity.is_express,
         now_ms,
     );
+    // As on AWS, an Express child does not continue, but starts again.
+    if let Some(child) = child.filter(|_| execution.identity.is_express) {
+        execution
+            .snapshot
+            .run
+            .restart(first_state(child), child.input.clone());
+    }
     execution.interpret(sources, "", |interpreter, run| {
         interpreter.redrive(run, deadline_ms)
     })

@@ -487,11 +487,12 @@ impl Driver<'_> {
             if prefix.is_empty() { "" } else { "/" },
             self.arn.rsplit(':').next().unwrap_or_default()
         );
+        let owner = &arguments["ExpectedBucketOwner"];
         let put = |key: String, body: String| async move {
             s3::call(
                 &self.plan.role(self.cx)?,
                 "putObject",
-                &json!({"Bucket": bucket, "Key": key, "Body": body}),
+                &json!({"Bucket": bucket, "ExpectedBucketOwner": owner, "Key": key, "Body": body}),
             )
             .await
         };
@@ -584,13 +585,13 @@ async fn count(cx: &Context, run: &mut MapRun, result: ChildResult) -> Result<()
 /// Creates a child. One from an earlier attempt is redriven, or reports its result again.
 async fn start_child(cx: &Context, start: PreparedStart) -> Result<(), Error> {
     let (mut child, _) = executions::create(cx, &start).await?;
-    let slot = start.request.child.map(|(slot, _)| slot);
+    let slot = start.request.slot();
     if child.record.summary.slot != slot {
         match Box::pin(executions::resume(
             cx,
             &child.identity.execution_arn,
             None,
-            slot.as_ref(),
+            Some(&start),
         ))
         .await
         {

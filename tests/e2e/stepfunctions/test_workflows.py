@@ -1,5 +1,6 @@
 """Step Functions with real functions and services. The language itself is tested in services/stepfunctions."""
 
+import gzip
 import json
 import time
 
@@ -103,6 +104,75 @@ def test_tasks_call_the_other_services(cluster, flows, sqs, s3, name):
     }
     assert [one["Key"] for one in output["List"]["Contents"]] == [one["Key"] for one in output["Delete"]["Deleted"]]
     assert output["Groups"]["LogGroups"][0]["LogGroupName"] == name
+
+
+def test_values_have_the_forms_of_the_sdk_for_java(cluster, flows, name):
+    create_table(cluster.client(service="dynamodb"), name)
+    key = cluster.client(service="kms").create_key()["KeyMetadata"]["Arn"]
+    item = {"id": {"S": "a"}, "Bool": {"L": [{"Bool": True}, {"Nul": True}, {"Ss": ["x"]}]}}
+    steps = {
+        "Put": task("aws-sdk:dynamodb:putItem", {"TableName": name, "Item": item}),
+        "Scan": task("aws-sdk:dynamodb:scan", {"TableName": name}),
+        "Get": task("dynamodb:getItem", {"TableName": name, "Key": {"id": "a"}}),
+        "Encrypt": task("aws-sdk:kms:encrypt", {"KeyId": key, "Plaintext": "text"}),
+        "Decrypt": task("aws-sdk:kms:decrypt", {"CiphertextBlob.$": "$.Encrypt.CiphertextBlob"}),
+    }
+    output = flows.run(chain(**{key: {**state, "ResultPath": f"$.{key}"} for key, state in steps.items()}))
+    assert output["Scan"]["Items"] == [item] and output["Decrypt"]["Plaintext"] == "text"
+    assert output["Get"]["Item"]["Bool"] == {"L": [{"BOOL": True}, {"NULL": True}, {"SS": ["x"]}]}
+
+
+def test_a_parent_does_to_its_children_only_what_its_role_allows(cluster, flows):
+    role = create_role(cluster, "states", allow("states:StartExecution"))
+    start = lambda state: flows.start(flows.create(chain(A=state), roleArn=role), [1])
+    nested = lambda child: task("states:startExecution.sync:2", {"StateMachineArn": child})
+    key = cluster.client(service="kms").create_key()["KeyMetadata"]["Arn"]
+    secret = flows.create(ECHO, encryptionConfiguration={"type": "CUSTOMER_MANAGED_KMS_KEY", "kmsKeyId": key})
+    assert flows.ended(start(nested(secret)))["error"] == "StepFunctions.KmsAccessDeniedException"
+
+    failed = start(distributed(chain(No={"Type": "Fail"})))
+    flows.ended(failed)
+    until(lambda: flows.api.redrive_execution(executionArn=failed), "a redrive")
+    assert "states:RedriveExecution" in flows.ended(failed)["cause"]
+
+    child = flows.create(chain(Sleep={"Type": "Wait", "Seconds": 600}))
+    parent = start(nested(child))
+    until(lambda: flows.history(parent)[-1]["type"] == "TaskSubmitted", "the start of the child")
+    flows.api.stop_execution(executionArn=parent)
+    # A redrive is rejected until the parent has dealt with its children.
+    until(lambda: flows.api.redrive_execution(executionArn=parent), "a redrive")
+    assert {one["status"] for one in flows.executions(stateMachineArn=child)} == {"RUNNING"}
+
+
+def test_a_map_rejects_another_owner_and_a_compressed_file(flows, s3, name):
+    s3.create_bucket(Bucket=name)
+    s3.put_object(Bucket=name, Key="a.gz", Body=gzip.compress(b"id\n1\n"))
+    other = {"Bucket": name, "ExpectedBucketOwner": "111111111111"}
+    reader = {"Resource": "arn:aws:states:::s3:getObject", "ReaderConfig": {"InputType": "CSV"}}
+    for field, settings, cause in [
+        ("ItemReader", {**reader, "Parameters": {"Bucket": name, "Key": "a.gz"}}, "compressed"),
+        ("ItemReader", {**reader, "Parameters": {**other, "Key": "a.gz"}}, "AccessDenied"),
+        ("ResultWriter", {"Resource": "arn:aws:states:::s3:putObject", "Parameters": other}, ""),
+    ]:
+        found = flows.ended(flows.start(flows.create(chain(All=distributed(ECHO, **{field: settings}))), [1]))
+        assert found["error"] == f"States.{field}Failed" and cause in found["cause"]
+
+
+@pytest.mark.parametrize("mode", ["inline", "express"])
+def test_a_redrive_repeats_oversized_results_and_express_children(flows, s3, name, mode):
+    s3.create_bucket(Bucket=name)
+    s3.put_object(Bucket=name, Key="k", Body="x" * 150_000)
+    read = task("aws-sdk:s3:getObject", {"Bucket": name, "Key": "k"}, OutputPath="$.Body")
+    state, expected = {"Type": "Map", "ItemProcessor": chain(Read=read)}, "7"
+    if mode == "express":
+        parse = {"Type": "Pass", "Parameters": {"n.$": "States.StringToJson($)"}}
+        state, expected = distributed(chain(Read=read, Parse=parse)), {"n": 7}
+        state["ItemProcessor"]["ProcessorConfig"]["ExecutionType"] = "EXPRESS"
+    execution = flows.start(flows.create(chain(All=state)), [1, 2])
+    assert flows.ended(execution)["status"] == "FAILED"
+    s3.put_object(Bucket=name, Key="k", Body="7")
+    until(lambda: flows.api.redrive_execution(executionArn=execution), "a redrive")
+    assert flows.output(execution) == [expected] * 2
 
 
 def test_a_task_has_only_the_permissions_of_its_role(cluster, flows, function):

@@ -4,6 +4,7 @@
 //! This file has the optimized integrations. `sdk` calls any operation by its model, `s3` the
 //! operations of S3, and `http` web servers and API Gateway. `reader` reads the items of a `Map`.
 
+mod dynamodb;
 pub(crate) mod http;
 pub(crate) mod reader;
 pub(crate) mod s3;
@@ -15,17 +16,18 @@ use hearth_core::Arn;
 use hearth_core::iam::SessionAttributes;
 use hearth_kit::requests::AssumeRole;
 use hearth_kit::{CallError, Context, InputMembers};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::calls::CallScope;
 use crate::execution::Parent;
 use crate::executions::{self, StartArguments};
 use crate::language::data::{Failure, Payload, RUNTIME, TASK_FAILED};
 use crate::language::definition::StateKind;
+use crate::language::items::MapRunRequest;
 use crate::language::resource::{Integration, Pattern, Resource};
 use crate::language::run::TaskResult;
 use crate::language::step::{Call, CallRequest};
-use crate::names::task_request_id;
+use crate::names::{self, task_request_id};
 use crate::{PRINCIPAL, activities, map_run, telemetry};
 
 /// The optimized integrations: the service and the action in the ARN, whether they can wait for a task
@@ -147,6 +149,28 @@ async fn task_context(
         .resume_as(Some(role), &SessionAttributes::default()))
 }
 
+/// Checks that a role may start the children of a Map Run, and redrive them if it has to.
+async fn authorize_map_run(
+    cx: &Context,
+    scope: &CallScope,
+    request: &MapRunRequest,
+    kind: Option<&StateKind>,
+) -> Result<(), hearth_kit::Error> {
+    let is_standard = matches!(kind, Some(StateKind::Map(map)) if map.distributed.as_ref().is_some_and(|settings| !settings.is_express));
+    if let Some((attempt, _)) = request.identity.redrive.filter(|_| is_standard)
+        && let Some(run) = cx
+            .get::<map_run::MapRun>(names::id_of(&request.arn))
+            .await?
+        && run.value.progress.attempt < attempt
+    {
+        // The ARNs of the children differ from this one only in their generated names.
+        let child = names::execution_arn(cx, names::id_of(&request.arn));
+        cx.permissions.check("states:RedriveExecution", &child)?;
+    }
+    cx.permissions
+        .check("states:StartExecution", &scope.workflow.arn)
+}
+
 /// Makes the call of a task or of a distributed `Map`.
 pub(crate) async fn call(cx: &Context, scope: &CallScope, call: &Call) -> TaskResult {
     let token = format!("{}{}", scope.identity.token_prefix, call.secret);
@@ -162,9 +186,7 @@ pub(crate) async fn call(cx: &Context, scope: &CallScope, call: &Call) -> TaskRe
         }
         (CallRequest::MapRun(request), _) => {
             let session = task_context(cx, scope, None).await?;
-            let allowed = session
-                .permissions
-                .check("states:StartExecution", &scope.workflow.arn);
+            let allowed = authorize_map_run(&session, scope, request, kind).await;
             allowed.map_err(|error| Failure::new(RUNTIME, error.message()))?;
             let started = Box::pin(map_run::start(cx, scope, request, &token)).await;
             return started
@@ -380,8 +402,20 @@ async fn start_nested(
     };
     let mut start = executions::prepare(cx, arguments).await?;
     if matches!(integration.pattern, Pattern::Sync | Pattern::SyncJson) {
+        // The task's result has the child's input and output.
+        start.workflow.check_readable(cx).await?;
+        let stop = crate::MODEL
+            .operation("StopExecution")
+            .expect("the model has its operations");
+        let arn = names::execution_arn(cx, &start.request.key);
+        let members = InputMembers::from(Map::from_iter([("executionArn".to_owned(), arn.into())]));
+        let may_stop = match service.authorize(cx, stop, &members).await {
+            Err(error) if error.status().is_server_error() => return Err(error.into()),
+            decision => decision.is_ok(),
+        };
         start.request.parent = Some(Parent {
             token,
+            may_stop,
             wants_json: integration.pattern == Pattern::SyncJson,
         });
     }

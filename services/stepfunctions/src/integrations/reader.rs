@@ -21,6 +21,8 @@ const DOCUMENT_MAX_BYTES: usize = 64 << 20;
 /// The number of items that are parsed at a time.
 const ITEMS_AT_A_TIME: usize = 100;
 const COLUMNS_MAX: usize = 10_000;
+/// The first bytes of gzip and Zstandard, whose files would also be valid CSV.
+const COMPRESSION_MAGIC: [&[u8]; 2] = [b"\x1f\x8b", b"\x28\xb5\x2f\xfd"];
 
 fn failed(cause: impl Into<String>) -> Failure {
     Failure::new("States.ItemReaderFailed", cause)
@@ -43,6 +45,8 @@ pub(crate) struct Parser {
     /// The bytes that are not converted yet.
     pending: Vec<u8>,
     csv: csv_core::Reader,
+    /// Whether the next byte of a CSV file follows a backslash.
+    is_escaped: bool,
     /// The fields of an incomplete CSV record, and where each ends.
     fields: (Vec<u8>, Vec<usize>),
 }
@@ -57,14 +61,12 @@ impl Parser {
         } else {
             b','
         };
-        let csv = csv_core::ReaderBuilder::new()
-            .delimiter(delimiter)
-            .escape(Some(b'\\'))
-            .build();
+        let csv = csv_core::ReaderBuilder::new().delimiter(delimiter).build();
         Self {
             format,
             pending: Vec::new(),
             csv,
+            is_escaped: false,
             fields: Default::default(),
         }
     }
@@ -131,8 +133,28 @@ impl Parser {
         let (mut items, mut output, mut ends) = (Vec::new(), vec![0; 16 << 10], [0; 64]);
         // The library takes an empty input for the end of the file.
         while !piece.is_empty() || is_end {
+            let escaped = piece.first().filter(|_| self.is_escaped);
+            self.is_escaped = escaped.is_none() && piece.first() == Some(&b'\\');
+            if self.is_escaped {
+                piece = &piece[1..];
+                continue;
+            }
+            // The library has escapes only within quotes, so it gets a letter for an escaped byte.
+            let plain = piece
+                .iter()
+                .take(64)
+                .take_while(|byte| **byte != b'\\')
+                .count();
+            let input = if escaped.is_some() {
+                b"x"
+            } else {
+                &piece[..plain]
+            };
             let (result, read, written, ended) =
-                self.csv.read_record(piece, &mut output, &mut ends);
+                self.csv.read_record(input, &mut output, &mut ends);
+            if let Some(byte) = escaped {
+                output[0] = *byte;
+            }
             piece = &piece[read..];
             self.fields.0.extend(&output[..written]);
             self.fields.1.extend(&ends[..ended]);
@@ -348,7 +370,10 @@ impl Reader {
             object.offset,
             object.offset + CHUNK_BYTES - 1
         );
-        let input = json!({"Bucket": self.bucket(), "Key": object.key, "VersionId": self.arguments["VersionId"], "Range": range, "IfMatch": object.etag});
+        let mut input = json!({"Key": object.key, "Range": range, "IfMatch": object.etag});
+        for name in ["Bucket", "ExpectedBucketOwner", "VersionId"] {
+            input[name] = self.arguments[name].clone();
+        }
         let (piece, etag) = match s3::send(&role, "getObject", &input).await {
             Ok(response) => {
                 // Harmless: without a readable ETag, a concurrent change of the object goes unnoticed.
@@ -362,6 +387,15 @@ impl Reader {
             Err(failure) if failure.code == "InvalidRange" => Default::default(),
             Err(failure) => return Err(call_failed(failure)),
         };
+        if object.offset == 0
+            && COMPRESSION_MAGIC
+                .iter()
+                .any(|magic| piece.starts_with(magic))
+        {
+            return Err(failed(
+                "The object is compressed. Hearth reads only uncompressed items.",
+            ));
+        }
         let is_last = piece.len() != CHUNK_BYTES;
         let content = piece
             .strip_prefix("\u{feff}".as_bytes())
@@ -375,5 +409,29 @@ impl Reader {
             ..object
         });
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backslash_escapes_within_and_outside_of_quotes_in_any_pieces() {
+        let file = [r"a,b", r#"\"c\,d,"e\"f\\""#, r"\\,g"].join("\r\n");
+        for size in 1..=file.len() {
+            let mut parser = Parser::new(InputFormat::Csv {
+                delimiter: b',',
+                headers: None,
+            });
+            let pieces = file.as_bytes().chunks(size).chain([&[][..]]);
+            let items = pieces.flat_map(|piece| parser.push(piece, piece.is_empty()).unwrap());
+            let rows: Value = items.map(|(_, item)| item.parse().unwrap()).collect();
+            assert_eq!(
+                rows,
+                json!([{"a": "\"c,d", "b": "e\"f\\"}, {"a": "\\", "b": "g"}]),
+                "{size}"
+            );
+        }
     }
 }

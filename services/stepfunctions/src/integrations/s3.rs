@@ -85,6 +85,14 @@ const LISTS: [(&str, &str); 6] = [
     ("Error", "Errors"),
     ("Version", "Versions"),
 ];
+/// The errors that have their own exception in AWS's SDK. All others are an `S3Exception`.
+pub(super) const EXCEPTIONS: [&str; 5] = [
+    "BucketAlreadyExists",
+    "BucketAlreadyOwnedByYou",
+    "InvalidObjectState",
+    "NoSuchBucket",
+    "NoSuchKey",
+];
 const METADATA: &str = "x-amz-meta-";
 /// The number of elements in a list of 1,000 objects, with room to spare.
 const ELEMENTS_MAX: usize = 50_000;

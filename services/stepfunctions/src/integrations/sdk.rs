@@ -9,7 +9,9 @@ use hearth_aws_protocol::validate::upper_camel;
 use hearth_kit::{CallError, Context};
 use serde_json::{Map, Value};
 
-use super::{FindOperation, INVALID_ARGUMENTS, exception, is_common, s3, unsupported_field};
+use super::{
+    FindOperation, INVALID_ARGUMENTS, dynamodb, exception, is_common, s3, unsupported_field,
+};
 use crate::language::data::{Failure, RUNTIME, as_text, format_time, parse_timestamp, truncate};
 use crate::language::resource::Integration;
 
@@ -25,6 +27,8 @@ const RENAMED: [(&str, &str); 7] = [
 ];
 /// The services that a server without a model here may provide. They get the task's JSON as it is.
 const EXTERNAL: [&str; 3] = ["dynamodb", "kinesis", "sqs"];
+/// The blobs that are never text. They stay in base64, so that one task can pass them to another.
+const BINARY_MEMBERS: [&str; 4] = ["CiphertextBlob", "Mac", "PublicKey", "Signature"];
 
 fn service_name(integration: &Integration) -> &str {
     RENAMED
@@ -68,6 +72,9 @@ pub(super) async fn call(
     if service == "kinesis" {
         convert_data(&mut input, &|text| STANDARD.encode(as_text(text)).into());
     }
+    if service == "dynamodb" {
+        dynamodb::convert_input(&mut input, integration.is_sdk);
+    }
     let input = to_input(input, model.and_then(|model| model.input))?;
     let mut output = Value::from(
         cx.call(service, &upper_camel(&integration.action), input)
@@ -75,6 +82,9 @@ pub(super) async fn call(
     );
     if service == "kinesis" {
         convert_data(&mut output, &decode);
+    }
+    if service == "dynamodb" && integration.is_sdk {
+        dynamodb::convert_sdk_output(&mut output);
     }
     Ok(match model.and_then(|model| model.output) {
         Some(shape) => from_output(output, shape, integration.is_sdk),
@@ -117,7 +127,8 @@ pub(super) fn to_input(value: Value, shape: Option<&Shape>) -> Result<Value, Cal
                     .iter()
                     .find(|member| member.name.eq_ignore_ascii_case(&name));
                 let member = member.ok_or_else(|| unsupported_field(&name))?;
-                let is_raw = member.location == Location::Payload
+                let is_raw = (member.location == Location::Payload
+                    || BINARY_MEMBERS.contains(&member.name))
                     && matches!(member.shape.kind, ShapeKind::Blob { .. });
                 input.insert(
                     member.name.to_owned(),
@@ -152,7 +163,11 @@ fn from_output(value: Value, shape: &Shape, is_sdk: bool) -> Value {
         (ShapeKind::Structure { members }, Value::Object(given)) => {
             let converted = given.into_iter().map(|(name, value)| {
                 match members.iter().find(|member| member.name == name) {
-                    Some(member) if member.location == Location::Payload && value.is_string() => {
+                    Some(member)
+                        if (member.location == Location::Payload
+                            || BINARY_MEMBERS.contains(&member.name))
+                            && value.is_string() =>
+                    {
                         (member_name(&name, is_sdk), value)
                     }
                     Some(member) => (
@@ -215,7 +230,8 @@ pub(super) fn failure(cx: &Context, integration: &Integration, failure: &CallErr
     if code == INVALID_ARGUMENTS {
         return Failure::new(RUNTIME, message);
     }
-    let name = if is_common(failure) {
+    let is_unnamed = integration.service == "s3" && !s3::EXCEPTIONS.contains(&code.as_str());
+    let name = if is_common(failure) || is_unnamed {
         format!("{prefix}Exception")
     } else {
         exception(failure)

@@ -297,6 +297,11 @@ impl Run {
         }
     }
 
+    /// Discards all progress. The history continues.
+    pub(crate) fn restart(&mut self, state: &str, input: Payload) {
+        self.root = Branch::new(state, input, self.events);
+    }
+
     pub(crate) fn status(&self) -> Status {
         self.outcome
             .as_ref()

@@ -4,8 +4,8 @@ use serde_json::{Map, Value, json};
 
 use super::choice::Condition;
 use super::data::{
-    Failure, Fault, PAYLOAD_MAX_BYTES, Payload, RUNTIME, Sources, parse_timestamp, random_bytes,
-    truncate,
+    DATA_LIMIT_EXCEEDED, Failure, Fault, PAYLOAD_MAX_BYTES, Payload, RUNTIME, Sources,
+    parse_timestamp, random_bytes, truncate,
 };
 use super::definition::{Definition, Exit, ResultPath, Retrier, State, StateKind};
 use super::expression::{Environment, Expression, Identity, Scope, Variables, Visit};
@@ -159,6 +159,12 @@ impl<'a> Interpreter<'a> {
                 "ExecutionRedriven",
                 json!({"redriveCount": count}),
             );
+            // The stored results would be too large again, so AWS repeats the whole state.
+            if matches!(&run.outcome, Some(Outcome { result: Err(failure), .. }) if failure.is(DATA_LIMIT_EXCEEDED))
+                && !matches!(run.root.phase, Phase::Entry)
+            {
+                (run.root.phase, run.root.map_run) = (Phase::Attempt(0), None);
+            }
             // The events of an inner branch follow its own, so that a reader can tell the branches apart.
             (run.outcome, run.deadline_ms, run.root.previous) = (None, deadline_ms, id);
             run.root.visit_mut(&mut |branch| {
