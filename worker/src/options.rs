@@ -21,6 +21,7 @@ use hearth_oci_registry::{RegistryOptions, RegistryOptionsError};
 use serde::{Deserialize, Serialize};
 
 use crate::sandbox::choice::NATIVE;
+use crate::sandbox::native::cgroup::own_memory_limit_mib;
 use crate::sandbox::oci::OciConfig;
 
 /// The percentage of the host's memory that is offered when the options do not set it. The rest is
@@ -202,6 +203,7 @@ install_runtimes = false
 # The directory of `hearth dev` and `hearth debug`. `hearth up` sets it.
 # development_dir = "/var/lib/hearth/cluster/development"
 # Memory offered to sandboxes, MB; by default 80 % of the host's, in a container of the container's.
+# With delegated_cgroup, a lower memory limit of the unit or pod reduces it.
 # memory_mib = 8192
 # A running sandbox is charged its measured peak plus a margin, and at least its limit divided by this ratio.
 # 1: always its limit (docs/operate/capacity.md).
@@ -437,12 +439,25 @@ impl Options {
         (self.memory_overcommit * 100.0).round() as u64
     }
 
-    /// Returns the memory offered to sandboxes, on a host with `host_mib` of memory.
-    pub(crate) fn offered_mib(&self, host_mib: u64) -> u64 {
-        self.memory_mib
-            .unwrap_or(host_mib * MEMORY_SHARE_PERCENT / 100)
+    /// Returns the memory offered to sandboxes on this host, in MB.
+    pub(crate) fn offered_mib(&self) -> u64 {
+        let limit_mib = self.delegated_cgroup.then(own_memory_limit_mib);
+        self.offered_within(usable_memory_mib(), limit_mib.flatten())
+    }
+
+    /// `limit_mib` is that of the unit or pod, which has both the worker and its sandboxes.
+    fn offered_within(&self, host_mib: u64, limit_mib: Option<u64>) -> u64 {
+        let wanted = self
+            .memory_mib
+            .unwrap_or(host_mib * MEMORY_SHARE_PERCENT / 100);
+        // Sandboxes can exceed their memory by a sixteenth before the kernel pauses them.
+        let reserve = |limit: u64| OWN_MEMORY_MIB.clamp(limit / 12, limit / 2);
+        limit_mib.map_or(wanted, |limit| wanted.min(limit - reserve(limit)))
     }
 }
+
+/// The part of a unit's or pod's memory limit that the worker keeps for itself, in MB.
+const OWN_MEMORY_MIB: u64 = 512;
 
 /// The files under the cgroup root that contain the memory limit, for cgroup v2 and v1. In a
 /// container with its own cgroups they give the container's limit. A host's root cgroup has no
@@ -523,9 +538,25 @@ mod tests {
             parse_meminfo("MemFree: 1 kB\nMemTotal:       10240000 kB\n", "MemTotal:").unwrap();
         assert_eq!(host, 10_000);
         let mut options = Options::default();
-        assert_eq!(options.offered_mib(host), 8_000);
+        assert_eq!(options.offered_within(host, None), 8_000);
         options.memory_mib = Some(5);
-        assert_eq!(options.offered_mib(host), 5);
+        assert_eq!(options.offered_within(host, None), 5);
+    }
+
+    #[test]
+    fn the_limit_of_the_unit_leaves_room_for_the_worker() {
+        let options = Options {
+            memory_mib: Some(20_000),
+            ..Options::default()
+        };
+        for (limit, offered) in [
+            (600, 300),
+            (2_048, 1_536),
+            (12_000, 11_000),
+            (30_000, 20_000),
+        ] {
+            assert_eq!(options.offered_within(64_000, Some(limit)), offered);
+        }
     }
 
     #[test]

@@ -39,7 +39,7 @@ use crate::invoke::InvocationService;
 use crate::logs::serve::LogService;
 use crate::logs::storage::Logs;
 use crate::metrics::WorkerMetrics;
-use crate::options::{Options, OptionsError, usable_memory_mib};
+use crate::options::{Options, OptionsError};
 use crate::pool::changes::ChangeTracker;
 use crate::pool::compile::CompileQueue;
 use crate::pool::development::Development;
@@ -401,10 +401,16 @@ fn engine(
 /// Returns the worker's limits, and has the kernel enforce the one on memory.
 fn memory_policy(options: &Options, driver: &dyn Driver) -> MemoryPolicy {
     let mut policy = MemoryPolicy {
-        total_mib: options.offered_mib(usable_memory_mib()),
+        total_mib: options.offered_mib(),
         overcommit_percent: options.overcommit_percent(),
         sandboxes_max: driver.sandboxes_max(),
     };
+    if options.memory_mib > Some(policy.total_mib) {
+        warn!(
+            offered_mib = policy.total_mib,
+            "the option memory_mib is reduced to fit into the memory limit of the unit or pod"
+        );
+    }
     if let Err(error) = driver.limit_memory(policy.kernel_limit_mib()) {
         warn!(%error, "memory is not overcommitted, because the sum of all sandboxes cannot be limited");
         policy.overcommit_percent = 100;

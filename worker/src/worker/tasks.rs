@@ -10,7 +10,7 @@ use hearth_node::health::Health;
 use super::Worker;
 use crate::controllers::Controllers;
 use crate::logs::rules;
-use crate::options::{Options, usable_memory_mib};
+use crate::options::Options;
 use crate::upload::Uploader;
 use crate::{catalog, disk, session};
 
@@ -135,7 +135,7 @@ impl Worker {
                 .advertise
                 .clone()
                 .unwrap_or_else(|| self.addr.to_string()),
-            memory_mib: options.offered_mib(usable_memory_mib()),
+            memory_mib: options.offered_mib(),
             labels: self.engine.settings.labels.clone(),
             lease_ms: options.lease.as_millis(),
         };

@@ -20,6 +20,7 @@ mod v1;
 mod v2;
 
 use mountinfo::CgroupMounts;
+pub(crate) use v2::own_memory_limit_mib;
 
 use crate::sandbox::driver::{CpuQuota, CpuUsage, INIT_SHARE_MILLIS};
 

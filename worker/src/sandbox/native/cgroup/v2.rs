@@ -93,6 +93,22 @@ pub(super) fn own_cgroup() -> io::Result<PathBuf> {
     parse_own_cgroup(&text).ok_or_else(|| io::Error::other("it has no cgroup of this namespace"))
 }
 
+/// Returns the lowest memory limit of this process's cgroup and its ancestors, in MB. It is `None`
+/// without a limit, and with cgroup v1.
+pub(crate) fn own_memory_limit_mib() -> Option<u64> {
+    // Harmless: `detect` reports this error on a host with cgroup v2.
+    memory_limit_mib(Path::new("/sys/fs/cgroup"), &own_cgroup().ok()?)
+}
+
+fn memory_limit_mib(mount: &Path, cgroup: &Path) -> Option<u64> {
+    let files = cgroup
+        .ancestors()
+        .flat_map(|level| ["memory.max", "memory.high"].map(|name| mount.join(level).join(name)));
+    // Harmless: The root has no such file, and the only text that is not a number is `max`.
+    let bytes = |file| fs::read_to_string(file).ok()?.trim().parse::<u64>().ok();
+    files.filter_map(bytes).min().map(|bytes| bytes >> 20)
+}
+
 /// Parses the line `0::/PATH` (cgroups(7)). A path outside the cgroup namespace begins with `..`.
 fn parse_own_cgroup(text: &str) -> Option<PathBuf> {
     let path = Path::new(text.lines().find_map(|line| line.strip_prefix("0::/"))?);
@@ -351,6 +367,20 @@ impl Cgroup for CgroupV2 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_lowest_memory_limit_of_all_levels_applies() {
+        let (mount, unit) = (tempfile::tempdir().unwrap(), Path::new("slice/unit"));
+        fs::create_dir_all(mount.path().join(unit)).unwrap();
+        for (file, text, expected) in [
+            ("slice/unit/memory.max", "max\n", None),
+            ("slice/memory.max", "4294967296\n", Some(4_096)),
+            ("slice/unit/memory.high", "1073741824\n", Some(1_024)),
+        ] {
+            fs::write(mount.path().join(file), text).unwrap();
+            assert_eq!(memory_limit_mib(mount.path(), unit), expected);
+        }
+    }
 
     #[test]
     fn the_own_cgroup_is_the_same_after_the_move() {
