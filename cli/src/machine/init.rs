@@ -11,13 +11,14 @@ use hearth_core::isolation::MinimumSandbox;
 use hearth_node::NodeEnv;
 use hearth_node::config::Secret;
 use hearth_node::credentials::MasterKey;
-use hearth_node::tls::{CaBundle, CertificateAuthority, NodeName, NodeRole, TlsOptions};
+use hearth_node::tls::{CaBundle, CertificateAuthority, NodeName, NodeRole};
 
 use super::configs::STORAGE_PORT;
 use super::postgres::PostgresArgs;
 use super::setup::{self, Membership};
 use super::{
-    ClusterSettings, DatabaseKind, Machine, config_path, floating_ip, host, parse_role, read_toml,
+    ClusterSettings, DatabaseKind, Machine, config_path, floating_ip, host, one_line, parse_role,
+    read_toml,
 };
 use crate::backup::VerifiedBackup;
 use crate::cli::MembersArgs;
@@ -242,13 +243,13 @@ impl InitArgs {
         let now_ms = node_env.clock.unix_ms();
         let authority = CertificateAuthority::generate(&cluster.id, now_ms)?;
         let bundle = CaBundle::from_certificates(&[authority.certificate()]);
-        let lifetime = TlsOptions::default().certificate_life.0;
+        let mut files = self.option_files()?;
+        let lifetime = certificate_lifetime(&files)?;
         let issue = |role: &NodeRole| {
             let name = NodeName::new(&cluster.id, *role, enrollment::node_id(1, *role))?;
             anyhow::Ok(authority.issue(&bundle, &name, now_ms, lifetime)?)
         };
         let credentials = machine.roles.iter().map(issue).collect::<Result<_, _>>()?;
-        let mut files = self.option_files()?;
         let shared = [
             (SETTINGS_FILE, toml::to_string(&cluster)?),
             (SECRETS_FILE, new_secrets(node_env)),
@@ -263,6 +264,15 @@ impl InitArgs {
             credentials,
         })
     }
+}
+
+/// Returns the lifetime that the controllers' options in `files` give to the certificates of nodes.
+fn certificate_lifetime(files: &BTreeMap<String, Secret>) -> anyhow::Result<Duration> {
+    let text = files.get(&enrollment::options_file(NodeRole::Controller));
+    let options: hearth_controller::Options = toml::from_str(text.map_or("", |text| &text.0))
+        .map_err(one_line)
+        .context("the options in [controller]")?;
+    Ok(options.tls.certificate_life.0)
 }
 
 fn new_secrets(node_env: &NodeEnv) -> String {
