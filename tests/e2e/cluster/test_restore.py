@@ -20,6 +20,7 @@ from support.resources import create_table
 from support.stack_cases import ACCOUNT, CASES, allow, trust
 from support.stacks import BASE, FIRST, Services, Stack, create_shared, observe, template
 from support.storage_role import RoleCluster
+from support.workflows import Workflows, chain, check_history, task
 
 ROLE = f"arn:aws:iam::{ACCOUNT}:role/all"
 # It reports each record or event to a queue. An event waits until the bucket has the object `go`.
@@ -144,6 +145,25 @@ def check_timers(api, execution, destroyed):
         # A tick that was in flight during the backup is repeated.
         times = [one for one in times if one > destroyed]
         assert len(set(times)) == len(times), f"the {queue} fires once for each time"
+
+
+def start_workflows(api):
+    """Returns an execution that has ended, and one that waits for a callback."""
+    flows, callback = Workflows(api.cluster), {"QueueUrl": url(api, "tokens"), "MessageBody.$": "$$.Task.Token"}
+    machine = flows.create(chain(Ask=task("sqs:sendMessage.waitForTaskToken", callback)))
+    ended = flows.start(machine)
+    flows.api.send_task_success(taskToken=receive(api, "tokens", len)[0], output='"before"')
+    flows.ended(ended)
+    waiting = flows.start(machine)
+    until(lambda: flows.history(waiting)[-1]["type"] == "TaskSubmitted", "the token is sent")
+    return ended, waiting
+
+
+def check_workflows(api, flows, executions):
+    flows.api.send_task_success(taskToken=receive(api, "tokens", len)[0], output='"after"')
+    assert [flows.output(one) for one in executions] == ["before", "after"]
+    for one in executions:
+        check_history(flows.history(one))
 
 
 def start_streams(api):
@@ -324,9 +344,11 @@ def cleanup():
 def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup):
     old, file = cleanup(Cluster(tmp_path / "old")).start(), tmp_path / "backup.tar"
     api, pool = Services(old), concurrent.futures.ThreadPoolExecutor(STACKS + 3)
-    create_role_and_queues(api, "schedule", "rule", "items", "records", "events", "work", "ordered.fifo", "replayed")
+    queues = "schedule", "rule", "items", "records", "events", "work", "ordered.fifo", "replayed", "tokens"
+    create_role_and_queues(api, *queues)
     # The rest of the setup shortens the wait for their next minute.
     start_timers(api)
+    workflows = start_workflows(api)
     uploaded = write_records(api)
     start_streams(api)
     create_shared(api)
@@ -347,6 +369,7 @@ def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup):
     data, api = new.start().data_dir / "data", Services(new, retries=8)
     # The restored event runs again at once. It would use up its attempts if it had to wait for the other checks.
     api("s3").put_object(Bucket="data", Key="go")
+    flows = Workflows(new, retries=8)
     for id in (2, 3):
         one = cleanup(Joining(tmp_path, id, json.loads((data / "cluster.json").read_text())["cluster_id"], data))
         code, text, error = controllers("add", one.id, one.addr, "--data-dir", data)
@@ -354,6 +377,7 @@ def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup):
     check_storage(api)
     for bodies in write_and_see(api, "after"):
         assert "before" not in bodies, "mappings continue from their positions"
+    check_workflows(api, flows, workflows)
     checks = {
         "messages": pool.submit(check_messages, api),
         "records": pool.submit(check_records, api),
