@@ -25,7 +25,7 @@ help:
 	@echo
 	@echo "Now and then:"
 	@echo "  make test SUITE=release  every suite and each benchmark, with a table; it resumes after a failure"
-	@echo "  make dist      build a release in dist/: archive, Debian package, image, chart, offline bundle, SBOM (uses sudo)"
+	@echo "  make dist      build a release in dist/: archive, packages, runtimes, image, chart, offline bundle, SBOM (uses sudo)"
 	@echo "  make docs      build the documentation site with mdBook, and the API docs"
 	@echo "  make audit     licences, bans, sources and advisories of dependencies; the GitHub workflows"
 	@echo "  make setup     install the compiler, Debian packages and .venv"

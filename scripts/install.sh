@@ -2,9 +2,10 @@
 # Installs Hearth from a release, after it has verified the checksum. It starts nothing. See docs/operate/releases.md.
 set -eu
 
-USAGE="Usage: install.sh [--prefix FOLDER] [SOURCE]
+USAGE="Usage: install.sh [--key FILE] [--prefix FOLDER] [SOURCE]
 SOURCE is the URL of a release, a folder with its files, or an offline bundle (default: the folder of this script).
-Systems with apt get the Debian package, and others get the archive in /usr/local. --prefix installs the archive there."
+Systems with apt or dnf get a package, and others get the archive in /usr/local. --prefix installs the archive there.
+--key names the publisher's public key. Nothing is installed unless that key has signed the checksums."
 
 fail() {
   echo "install.sh: $*" >&2
@@ -14,13 +15,19 @@ fail() {
 has() { command -v "$1" >/dev/null; }
 
 read_arguments() {
-  prefix='' source=''
+  prefix='' source='' key=''
   while [ $# -gt 0 ]; do
     case $1 in
       -h | --help) echo "$USAGE" && exit ;;
       --prefix)
         [ -n "${2-}" ] || fail "--prefix needs a folder."
         prefix=$2
+        shift
+        ;;
+      --key)
+        [ -f "${2-}" ] || fail "--key needs a file with a public key."
+        has openssl || fail "--key needs openssl. Install it and run this again."
+        key=$2
         shift
         ;;
       -*) fail "Unknown option $1. See --help." ;;
@@ -67,9 +74,21 @@ fetch() {
   esac >"$work/$1" 2>"$work/error" || fail "Cannot get $1 ($(head -n 1 "$work/error")). Nothing was installed. Check the source."
 }
 
+check_signature() {
+  if [ -z "$key" ]; then
+    echo "No signature is checked without --key."
+    return
+  fi
+  fetch SHA256SUMS.sig
+  openssl dgst -sha256 -verify "$key" -signature "$work/SHA256SUMS.sig" "$work/SHA256SUMS" >/dev/null 2>&1 ||
+    fail "SHA256SUMS is not signed with $key. Nothing was installed. Check the key and the source."
+  echo "The signature is correct."
+}
+
 # fetch_verified PATTERN: gets the one file in SHA256SUMS whose name matches, and sets `file` to its name.
 fetch_verified() {
   fetch SHA256SUMS
+  check_signature
   [ "$(grep -Ec "^[0-9a-f]{64}  $1\$" "$work/SHA256SUMS")" = 1 ] ||
     fail "SHA256SUMS must list exactly one $format for $arch. Check that the source is a release for this machine."
   line=$(grep -E "^[0-9a-f]{64}  $1\$" "$work/SHA256SUMS")
@@ -81,7 +100,7 @@ fetch_verified() {
   echo "The checksum is correct."
 }
 
-install_package() {
+install_deb() {
   # apt reads the file as the user _apt.
   chmod 755 "$work"
   # A new machine may have no package lists, which apt needs for missing dependencies.
@@ -91,11 +110,21 @@ install_package() {
   executable=/usr/bin/hearth
 }
 
+install_rpm() {
+  # dnf fails if it reaches no repository, so it is used only for missing dependencies.
+  if rpm --upgrade --replacepkgs --test "$work/$file" 2>/dev/null; then
+    rpm --upgrade --replacepkgs "$work/$file"
+  else
+    dnf install --assumeyes --quiet "$work/$file"
+  fi || fail "Cannot install $file. Correct what is reported above, and run this again."
+  executable=/usr/bin/hearth
+}
+
 # Files are unpacked on the target's file system and then renamed, so that a full disk leaves an installed version intact.
 install_archive() {
   { mkdir -p "$prefix" && staging=$(mktemp -d "$prefix/.hearth.XXXXXX"); } 2>/dev/null || fail "Cannot write to $prefix. Run this as root."
   tar -xzf "$work/$file" -C "$staging" --strip-components=1 || fail "Cannot unpack $file in $prefix. Check the free space."
-  "$staging/bin/hearth" --version >/dev/null || fail "The executable does not run here. It needs glibc as new as that of Debian 12."
+  "$staging/bin/hearth" --version >/dev/null || fail "The executable does not run here. It needs glibc 2.34 or later."
   (cd "$staging" && find . -type f) | while read -r path; do
     mkdir -p "$prefix/${path%/*}"
     mv -f "$staging/$path" "$prefix/$path"
@@ -126,7 +155,11 @@ main() {
   if [ -z "$prefix" ] && has apt-get && has dpkg; then
     format=package
     fetch_verified "hearth_${version}_$arch\\.deb"
-    install_package
+    install_deb
+  elif [ -z "$prefix" ] && has dnf && has rpm; then
+    format=package
+    fetch_verified "hearth-$version\\.$(uname -m)\\.rpm"
+    install_rpm
   else
     format=archive prefix=${prefix:-/usr/local}
     fetch_verified "hearth-$version-linux-$arch\\.tar\\.gz"

@@ -40,6 +40,15 @@ jobs:
           init-shell: none
       - name: Build and test the release
         run: make test SUITE=dist
+      # The suite has signed with a key of its own, so that neither the build nor the tests see this one.
+      - name: Sign the offline bundle
+        if: github.ref_type == 'tag'
+        run: |
+          (umask 077 && printenv RELEASE_SIGNING_KEY >/dev/shm/key.pem)
+          SIGNING_KEY=/dev/shm/key.pem scripts/dist bundle sums
+          rm /dev/shm/key.pem
+        env:
+          RELEASE_SIGNING_KEY: ${{ secrets.RELEASE_SIGNING_KEY }}
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.arch }}
@@ -64,6 +73,10 @@ jobs:
           cp arm64/* release/
           sort -u amd64/SHA256SUMS arm64/SHA256SUMS >release/SHA256SUMS
           cd release && sha256sum --check --strict SHA256SUMS
+      - name: Sign the checksums
+        run: openssl dgst -sha256 -sign <(printenv RELEASE_SIGNING_KEY) -out release/SHA256SUMS.sig release/SHA256SUMS
+        env:
+          RELEASE_SIGNING_KEY: ${{ secrets.RELEASE_SIGNING_KEY }}
       - run: gh release create "$GITHUB_REF_NAME" release/* --verify-tag --title "Hearth ${GITHUB_REF_NAME#v}" --notes "See CHANGELOG.md."
         env:
           GH_TOKEN: ${{ github.token }}

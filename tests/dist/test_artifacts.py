@@ -4,6 +4,7 @@ import hashlib
 import json
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 import tarfile
@@ -18,6 +19,8 @@ VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package
 ARCH = {"x86_64": "amd64", "aarch64": "arm64"}[os.uname().machine]
 ARCHIVE = DIST / f"hearth-{VERSION}-linux-{ARCH}.tar.gz"
 DEB = DIST / f"hearth_{VERSION}_{ARCH}.deb"
+RPM = DIST / f"hearth-{VERSION}-1.{os.uname().machine}.rpm"
+RUNTIME_FILES = sorted(DIST.glob(f"hearth-runtime-{VERSION}-{ARCH}-*.tar.gz"))
 IMAGE = DIST / f"hearth-{VERSION}-{ARCH}.oci.tar"
 CHART = DIST / f"hearth-{VERSION}.tgz"
 SBOM = DIST / f"hearth-{VERSION}-linux-{ARCH}.cdx.json"
@@ -113,14 +116,15 @@ def root(tmp_path_factory):
 
 def test_checksums_cover_all_files():
     checked = run("sha256sum", "--check", "--strict", "SHA256SUMS", cwd=DIST).splitlines()
-    files = [ARCHIVE, DEB, IMAGE, CHART, SBOM, BUNDLE, DIST / "install.sh"]
+    files = [ARCHIVE, DEB, RPM, IMAGE, CHART, SBOM, BUNDLE, DIST / "install.sh", *RUNTIME_FILES]
     assert sorted(checked) == sorted(f"{file.name}: OK" for file in files)
 
 
 def test_the_bundle_has_all_other_files(folder):
     run("tar", "-xf", BUNDLE, "-C", folder, "--strip-components=1")
     run("sha256sum", "--check", "--strict", "SHA256SUMS", cwd=folder)
-    expected = [line for line in (DIST / "SHA256SUMS").read_text().splitlines() if BUNDLE.name not in line]
+    separate = {file.name for file in (BUNDLE, *RUNTIME_FILES)}
+    expected = [line for line in (DIST / "SHA256SUMS").read_text().splitlines() if line.split()[1] not in separate]
     assert (folder / "SHA256SUMS").read_text().splitlines() == expected
 
 
@@ -158,6 +162,37 @@ def test_the_package_installs_offline_runs_functions_and_leaves_data_when_purged
     assert not (root / "usr/bin/hearth").exists() and not (root / "usr/share/hearth/runtimes").exists()
     assert (root / "etc/hearth/worker.toml").exists()
     assert (root / "var/lib/hearth/runtimes/python3.11/runtime.toml").exists()
+
+
+def test_the_checksums_of_the_folder_and_of_the_bundle_are_signed(folder):
+    run("openssl", "pkey", "-in", os.environ["SIGNING_KEY"], "-pubout", "-out", folder / "key.pem")
+    for source in (DIST, BUNDLE):
+        printed = run(DIST / "install.sh", "--key", folder / "key.pem", "--prefix", folder, source)
+        assert "The signature is correct" in printed
+
+
+def test_the_rpm_has_the_files_of_the_archive_and_fits_the_glibc_of_rhel_9(root, folder):
+    rpm = ["rpm", "--root", root]
+    run(*rpm, "--install", "--nodeps", RPM)
+    run("tar", "-xzf", ARCHIVE, "-C", folder, "--strip-components=1")
+    run("diff", "--recursive", folder, root / "usr")
+    assert run(*rpm, "--query", "--scripts", "hearth") == ""
+    required = run(*rpm, "--query", "--requires", "hearth")
+    assert {"nftables", "e2fsprogs", "util-linux"} <= set(required.split())
+    assert max(map(int, re.findall(r"GLIBC_2\.(\d+)", required))) <= 34
+    run(*rpm, "--erase", "hearth")
+    assert not [path for path in (root / "usr").rglob("*") if path.is_file()]
+
+
+def test_each_runtime_is_imported_without_a_network(folder):
+    run(DIST / "install.sh", "--prefix", folder)
+    command, packs, imported = [folder / "bin/hearth", "runtime"], folder / "packs", set()
+    for file in RUNTIME_FILES:
+        run("unshare", "--net", *command, "import", file, "--runtimes-dir", packs)
+        imported |= set(re.findall(r"^(\S+) +installed", run(*command, "list", "--runtimes-dir", packs), re.M))
+        shutil.rmtree(packs)
+    recipes = {file.stem for file in ROOT.glob("worker/recipes/*.toml")} if ARCH == "amd64" else IMAGE_RUNTIMES
+    assert imported >= (set(os.environ.get("ONLY_RUNTIMES", "").split()) or recipes - TOOLS - {"postgres"})
 
 
 def test_the_image_runs_functions_of_all_its_runtimes(root, folder):

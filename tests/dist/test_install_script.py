@@ -82,6 +82,28 @@ def test_a_tampered_file_is_rejected(source, release, tmp_path):
     assert_rejected(tmp_path, install(tmp_path, source()), f"The checksum of {ARCHIVE} is wrong")
 
 
+def sign(release, key):
+    """Signs the checksums with a new key, and writes its public part to the file `key`."""
+    script = """openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out "$0.private"
+        openssl pkey -in "$0.private" -pubout -out "$0"
+        openssl dgst -sha256 -sign "$0.private" -out SHA256SUMS.sig SHA256SUMS"""
+    subprocess.run(["sh", "-ec", script, key], cwd=release, check=True)
+
+
+def test_with_a_key_only_checksums_that_it_has_signed_are_accepted(source, release, tmp_path):
+    key = tmp_path / "publisher.pem"
+    attempt = lambda: install(tmp_path, "--key", key, source())
+    sign(release, key)
+    write_release(release, b"#!/bin/sh\necho changed\n")
+    assert_rejected(tmp_path, attempt(), "is not signed with")
+    sign(release, tmp_path / "attacker.pem")
+    assert_rejected(tmp_path, attempt(), "is not signed with")
+    (release / "SHA256SUMS.sig").unlink()
+    assert_rejected(tmp_path, attempt(), "Cannot get SHA256SUMS.sig")
+    sign(release, key)
+    assert "Installed changed" in attempt().stdout
+
+
 @pytest.mark.parametrize("file", [ARCHIVE, "SHA256SUMS"])
 def test_a_missing_file_is_named(source, release, tmp_path, file):
     (release / file).unlink()
@@ -101,6 +123,7 @@ def test_the_file_must_have_exactly_one_checksum(release, tmp_path, count):
         (["http://127.0.0.1:1@example.invalid/"], "must use https"),
         (["/nonexistent"], "does not exist"),
         (["--force"], "Unknown option"),
+        (["--key", "/nonexistent"], "needs a file"),
         (["a", "b"], "only one source"),
         ([], "Give the URL"),
     ],
