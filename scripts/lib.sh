@@ -19,7 +19,7 @@ fail() {
   exit 2
 }
 
-# Exits because this machine lacks something that only the user can provide. `make test SUITE=release` reports that as not run.
+# Exits because this machine lacks something that only the user can provide. `make test SUITE=release` reports that as not run, and fails.
 UNAVAILABLE=77
 unavailable() {
   echo "$*" >&2
