@@ -6,6 +6,7 @@
 PROFILE=${PROFILE:-debug}
 JOBS=${JOBS:-$(nproc)}
 RUNTIMES=target/runtimes
+MATPLOTLIB=matplotlib==3.11.2
 RELEASE_PACKAGES=(--package hearth --package hearth-worker)
 
 # Prints a command and runs it.

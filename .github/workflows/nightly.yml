@@ -23,6 +23,7 @@ jobs:
           - test SUITE=slow
           - test SUITE=faults
           - test SUITE=install
+          - test SUITE=v2-package
           - test SUITE=storage-role
           - test SUITE=postgres
           - test SUITE=soak

@@ -44,7 +44,7 @@ def cluster(tmp_path_factory):
         machines.first_ca = machines[1].run("hearth ca export").stdout
         for number in (2, 3):
             machines[number].run(join_command(machines[1]))
-        machines.secrets = dict(re.findall(r"export (\w+)=(\S+)", machines[1].run("hearth context env").stdout))
+        machines.read_secrets(1)
         yield machines
 
 

@@ -138,7 +138,10 @@ class Site:
             self.machines[number] = install(self.boot(number))
         return self.machines[number]
 
-    def client(self, number, service="lambda", read_timeout=45):
+    def read_secrets(self, number):
+        self.secrets = dict(re.findall(r"export (\w+)=(\S+)", self[number].run("hearth context env").stdout))
+
+    def client(self, number, service="lambda", read_timeout=45, retries=0, **config):
         """Its requests must be sent `inside` the office."""
         return boto3.Session().client(
             service,
@@ -147,7 +150,7 @@ class Site:
             aws_access_key_id=self.secrets["AWS_ACCESS_KEY_ID"],
             aws_secret_access_key=self.secrets["AWS_SECRET_ACCESS_KEY"],
             config=botocore.config.Config(
-                retries={"max_attempts": 0}, connect_timeout=2, read_timeout=read_timeout, proxies={}
+                retries={"max_attempts": retries}, connect_timeout=2, read_timeout=read_timeout, proxies={}, **config
             ),
         )
 
@@ -222,7 +225,7 @@ def test_the_guide_fits_on_one_screen_and_its_commands_form_a_cluster(three):
     assert members(first) == [11, 12, 13, 21, 22, 23, 31, 32, 33]
     assert "1 invocations, 0 failed" in others[1].run(CHECK).stdout
     print(first.run("hearth doctor").stdout)
-    three.secrets = dict(re.findall(r"export (\w+)=(\S+)", first.run("hearth context env").stdout))
+    three.read_secrets(1)
 
     # A second run changes nothing, and other settings are rejected.
     pids = lambda: [machine.run("systemctl show -p MainPID 'hearth@*'").stdout for machine in (first, others[0])]
@@ -397,7 +400,7 @@ def test_both_keys_are_rotated_as_documented(three):
     assert len(old) == 2 and not any(key in secrets for key in old)
     with inside(three.office):
         until(lambda: error_of(three.client(2).list_functions)[0], "the former root key is rejected")
-    three.secrets = dict(re.findall(r"export (\w+)=(\S+)", first.run("hearth context env").stdout))
+    three.read_secrets(1)
 
 
 def test_all_machines_are_upgraded_under_load(three):

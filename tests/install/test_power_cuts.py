@@ -142,7 +142,7 @@ def test_each_machine_loses_power_and_is_replaced_at_another_address(tmp_path):
         printed = machines[1].run(f"hearth init --floating-ip {ADDRESS}").stdout
         for number, command in zip((2, 3), re.findall(r"hearth join \S+.*", printed), strict=True):
             machines[number].run(command)
-        machines.secrets = dict(re.findall(r"export (\w+)=(\S+)", machines[1].run("hearth context env").stdout))
+        machines.read_secrets(1)
         wait_until_healthy = lambda machine: until(lambda: machine.run("hearth doctor"), "a healthy cluster", 240, 1)
         wait_until_healthy(machines[1])
         with inside(office):
