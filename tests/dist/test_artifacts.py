@@ -79,7 +79,7 @@ def enter(root, folder, program=""):
 
 def assert_functions_run(root, folder, packs, runtimes):
     hearth = enter(root, folder, "hearth")
-    with Cluster(folder, executable=hearth, runtimes=packs, extra=["--no-runtime-install"]) as cluster:
+    with Cluster(folder, executable=hearth, runtimes=packs) as cluster:
         client = cluster.client()
         for runtime in sorted(runtimes):
             name = runtime.replace(".", "-")
