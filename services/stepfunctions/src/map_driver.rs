@@ -487,14 +487,11 @@ impl Driver<'_> {
             if prefix.is_empty() { "" } else { "/" },
             self.arn.rsplit(':').next().unwrap_or_default()
         );
-        let owner = &arguments["ExpectedBucketOwner"];
+        let arguments = &arguments;
         let put = |key: String, body: String| async move {
-            s3::call(
-                &self.plan.role(self.cx)?,
-                "putObject",
-                &json!({"Bucket": bucket, "ExpectedBucketOwner": owner, "Key": key, "Body": body}),
-            )
-            .await
+            let mut input = s3::object_input(arguments, &key);
+            input["Body"] = body.into();
+            s3::call(&self.plan.role(self.cx)?, "putObject", &input).await
         };
         let mut files = [
             ("FAILED", Vec::new(), Vec::new()),

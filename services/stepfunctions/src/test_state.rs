@@ -17,6 +17,7 @@ use crate::integrations::{reader::Parser, sdk};
 use crate::language::data::{Failure, Payload, as_integer, truncate};
 use crate::language::definition::{Definition, InputFormat, State, StateKind};
 use crate::language::expression::Identity;
+use crate::language::items::RawItem;
 use crate::language::parse::{parse, parse_state};
 use crate::language::probe::{Handler, Probe};
 use crate::language::resource::{Pattern, Resource};
@@ -233,7 +234,7 @@ fn check_unmocked(state: &State, input: &TestStateInput) -> Result<(), Error> {
 }
 
 /// Returns the items that a Map's reader would find in `data`.
-fn reader_items(state: &State, data: &str) -> Result<Vec<Value>, Error> {
+fn reader_items(state: &State, data: &str) -> Result<Vec<RawItem>, Error> {
     let reader = match &state.kind {
         StateKind::Map(map) => map
             .distributed
@@ -249,16 +250,9 @@ fn reader_items(state: &State, data: &str) -> Result<Vec<Value>, Error> {
     let format = reader.format.clone().unwrap_or(InputFormat::Json {
         pointer: String::new(),
     });
-    let items = Parser::new(format)
+    Parser::new(format)
         .push(data.as_bytes(), true)
-        .map_err(|failure| Error::validation(failure.cause.unwrap_or_default()))?;
-    items
-        .into_iter()
-        .map(|(_, item)| {
-            item.parse()
-                .map_err(|_| Error::validation("An item has too many values."))
-        })
-        .collect()
+        .map_err(|failure| Error::validation(failure.cause.unwrap_or_default()))
 }
 
 fn probe(cx: &Context, definition: &Definition, input: &TestStateInput) -> Result<Probe, Error> {

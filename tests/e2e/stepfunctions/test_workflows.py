@@ -144,7 +144,29 @@ def test_a_parent_does_to_its_children_only_what_its_role_allows(cluster, flows)
     assert {one["status"] for one in flows.executions(stateMachineArn=child)} == {"RUNNING"}
 
 
-def test_a_map_rejects_another_owner_and_a_compressed_file(flows, s3, name):
+def test_errors_have_the_names_of_the_sdk_for_java(flows, s3, name):
+    s3.create_bucket(Bucket=name)
+    for operation, arguments, error in [
+        ("s3:getObject", {"Bucket": name, "Key": "none"}, "S3.NoSuchKeyException"),
+        ("s3:listObjectsV2", {"Bucket": name, "ExpectedBucketOwner": "111111111111"}, "S3.S3Exception"),
+        ("scheduler:createScheduleGroup", {"Name": "a b"}, "Scheduler.ValidationException"),
+    ]:
+        machine = flows.create(chain(Call=task(f"aws-sdk:{operation}", arguments)))
+        assert flows.ended(flows.start(machine))["error"] == error
+
+
+def test_a_distributed_map_iterates_over_the_members_of_an_object(flows):
+    assert flows.run(chain(All=distributed(ECHO)), {"a": 1}) == [{"Key": "a", "Value": 1}]
+    keys = distributed(ECHO, ItemSelector={"key.$": "$$.Map.Item.Key"})
+    assert flows.run(chain(All=keys), {"a": 1, "b": 2}) == [{"key": "a"}, {"key": "b"}]
+
+
+def test_partition_accepts_a_single_match(flows):
+    state = {"Type": "Pass", "QueryLanguage": "JSONata", "Output": "{% $partition($states.input.id, 2) %}"}
+    assert flows.run(chain(Split=state), [{"id": 1}]) == [[1]]
+
+
+def test_a_map_ignores_no_argument_and_rejects_a_compressed_file(flows, s3, name):
     s3.create_bucket(Bucket=name)
     s3.put_object(Bucket=name, Key="a.gz", Body=gzip.compress(b"id\n1\n"))
     other = {"Bucket": name, "ExpectedBucketOwner": "111111111111"}
@@ -152,6 +174,13 @@ def test_a_map_rejects_another_owner_and_a_compressed_file(flows, s3, name):
     for field, settings, cause in [
         ("ItemReader", {**reader, "Parameters": {"Bucket": name, "Key": "a.gz"}}, "compressed"),
         ("ItemReader", {**reader, "Parameters": {**other, "Key": "a.gz"}}, "AccessDenied"),
+        ("ItemReader", {**reader, "Parameters": {"Bucket": name, "Key": "a.gz", "IfMatch": '"0"'}}, "Precondition"),
+        ("ItemReader", {**reader, "Parameters": {"Bucket": name, "Key": "a.gz", "Unknown": 1}}, "Unknown"),
+        (
+            "ResultWriter",
+            {"Resource": "arn:aws:states:::s3:putObject", "Parameters": {"Bucket": name, "Odd": 1}},
+            "Odd",
+        ),
         ("ResultWriter", {"Resource": "arn:aws:states:::s3:putObject", "Parameters": other}, ""),
     ]:
         found = flows.ended(flows.start(flows.create(chain(All=distributed(ECHO, **{field: settings}))), [1]))
@@ -259,14 +288,14 @@ def test_an_api_starts_a_workflow_and_a_task_calls_the_api_as_its_role(cluster, 
         RequestParameters={"StateMachineArn": express, "Input": "$request.body"},
     )["IntegrationId"]
     apis.create_route(
-        ApiId=api, RouteKey="POST /run", Target=f"integrations/{integration}", AuthorizationType="AWS_IAM"
+        ApiId=api, RouteKey="POST /run/{name}", Target=f"integrations/{integration}", AuthorizationType="AWS_IAM"
     )
     apis.create_stage(ApiId=api, StageName="$default", AutoDeploy=True)
-    until(lambda: send(cluster, api, "/run", "POST", b"{}")[0] == 403, "the route")
+    until(lambda: send(cluster, api, "/run/a", "POST", b"{}")[0] == 403, "the route")
     request = {
         "ApiEndpoint": f"{api}.execute-api.us-east-1.amazonaws.com",
         "Method": "POST",
-        "Path": "run",
+        "Path": "run/a b",
         "RequestBody": {"n": 1},
     }
     output = flows.run(chain(Call=task("apigateway:invoke", {**request, "AuthType": "IAM_ROLE"})))

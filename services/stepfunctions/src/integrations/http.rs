@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hearth_events::ConnectionParameters;
 use hearth_kit::{AccessQuery, CallError, Context};
 use http::{HeaderMap, Request, Response, Uri};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value, json};
 
 use crate::calls::CallScope;
@@ -18,6 +18,8 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
+/// The characters that no URL can have. A task's own escapes are kept.
+const INVALID_IN_URL: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
 const METHODS: [&str; 7] = ["DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT"];
 /// The headers that a definition may not set, and the starts of such headers.
 const RESERVED_HEADERS: [&str; 11] = [
@@ -429,6 +431,7 @@ pub(super) async fn invoke_api(cx: &Context, input: &Value) -> Result<Value, Fai
         "/{}",
         parts
             .filter(|part| !part.is_empty() && *part != "$default")
+            .map(|part| utf8_percent_encode(part, INVALID_IN_URL).to_string())
             .collect::<Vec<_>>()
             .join("/")
     );

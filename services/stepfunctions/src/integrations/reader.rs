@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::s3;
 use crate::language::data::{Failure, Fault, Payload, parse_timestamp};
 use crate::language::definition::{InputFormat, ItemReader};
-use crate::language::items::{Item, MapRunRequest};
+use crate::language::items::{self, Item, MapRunRequest, RawItem};
 
 /// The size of the pieces in which an object is read.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -50,9 +50,6 @@ pub(crate) struct Parser {
     /// The fields of an incomplete CSV record, and where each ends.
     fields: (Vec<u8>, Vec<usize>),
 }
-
-/// An item as JSON, with its name if it is a member of an object.
-pub(crate) type RawItem = (Option<String>, Payload);
 
 impl Parser {
     pub(crate) fn new(format: InputFormat) -> Self {
@@ -236,10 +233,7 @@ fn collection(document: &str, pointer: &str) -> Result<Vec<RawItem>, Failure> {
         .then(|| json::from_str::<Map<String, Value>>(text));
     let members = members.ok_or_else(|| failed("Attempting to map over non-iterable node."))?;
     let members = members.map_err(|_| failed("The JSON object has too many values."))?;
-    Ok(members
-        .into_iter()
-        .map(|(name, value)| (Some(name), Payload::from(&value)))
-        .collect())
+    Ok(items::members(&members))
 }
 
 /// An object that is being read.
@@ -288,11 +282,7 @@ impl Reader {
             has_more_keys,
             keys: key.into_iter().collect(),
             object: None,
-            ready: request
-                .items
-                .iter()
-                .map(|item| (None, item.clone()))
-                .collect(),
+            ready: request.items.clone().into(),
             source: None,
             arguments,
         })
@@ -370,9 +360,12 @@ impl Reader {
             object.offset,
             object.offset + CHUNK_BYTES - 1
         );
-        let mut input = json!({"Key": object.key, "Range": range, "IfMatch": object.etag});
-        for name in ["Bucket", "ExpectedBucketOwner", "VersionId"] {
-            input[name] = self.arguments[name].clone();
+        let mut input = s3::object_input(&self.arguments, &object.key);
+        if !std::mem::replace(&mut input["Range"], range.into()).is_null() {
+            return Err(call_failed(super::unsupported_field("Range")));
+        }
+        if let Some(etag) = &object.etag {
+            input["IfMatch"] = etag.as_str().into();
         }
         let (piece, etag) = match s3::send(&role, "getObject", &input).await {
             Ok(response) => {

@@ -48,7 +48,7 @@ const QUERY: [(&str, &str); 10] = [
 ];
 
 /// The members that are headers, of requests or of responses.
-const HEADERS: [(&str, &str); 25] = [
+const HEADERS: [(&str, &str); 26] = [
     ("AcceptRanges", "accept-ranges"),
     ("Acl", "x-amz-acl"),
     ("CacheControl", "cache-control"),
@@ -68,6 +68,7 @@ const HEADERS: [(&str, &str); 25] = [
     ("Location", "location"),
     ("MetadataDirective", "x-amz-metadata-directive"),
     ("Range", "range"),
+    ("RequestPayer", "x-amz-request-payer"),
     ("ServerSideEncryption", "x-amz-server-side-encryption"),
     ("SsekmsKeyId", "x-amz-server-side-encryption-aws-kms-key-id"),
     ("StorageClass", "x-amz-storage-class"),
@@ -99,6 +100,15 @@ const ELEMENTS_MAX: usize = 50_000;
 
 pub(super) fn has_operation(action: &str) -> bool {
     OPERATIONS.iter().any(|(name, ..)| *name == action)
+}
+
+/// Returns the input for one object of a Map's reader or writer: all of its arguments, except those
+/// that select objects. [`send`] rejects unknown ones, so none is ignored.
+pub(crate) fn object_input(arguments: &Value, key: &str) -> Value {
+    let mut input = arguments.as_object().cloned().unwrap_or_default();
+    input.retain(|name, _| name == "VersionId" || QUERY.iter().all(|(other, _)| other != name));
+    input.insert("Key".to_owned(), key.into());
+    input.into()
 }
 
 /// Sends the request of an operation, and returns a successful response.

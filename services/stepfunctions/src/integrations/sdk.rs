@@ -29,6 +29,8 @@ const RENAMED: [(&str, &str); 7] = [
 const EXTERNAL: [&str; 3] = ["dynamodb", "kinesis", "sqs"];
 /// The blobs that are never text. They stay in base64, so that one task can pass them to another.
 const BINARY_MEMBERS: [&str; 4] = ["CiphertextBlob", "Mac", "PublicKey", "Signature"];
+/// The services whose models have a `ValidationException`. In the others it has no name of its own.
+const WITH_VALIDATION_EXCEPTION: [&str; 3] = ["pipes", "scheduler", "sfn"];
 
 fn service_name(integration: &Integration) -> &str {
     RENAMED
@@ -231,7 +233,9 @@ pub(super) fn failure(cx: &Context, integration: &Integration, failure: &CallErr
         return Failure::new(RUNTIME, message);
     }
     let is_unnamed = integration.service == "s3" && !s3::EXCEPTIONS.contains(&code.as_str());
-    let name = if is_common(failure) || is_unnamed {
+    let is_modeled = code == "ValidationException"
+        && WITH_VALIDATION_EXCEPTION.contains(&integration.service.as_str());
+    let name = if (is_common(failure) && !is_modeled) || is_unnamed {
         format!("{prefix}Exception")
     } else {
         exception(failure)

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::data::{Failure, Fault, PAYLOAD_MAX_BYTES, Payload, random_bytes, uuid};
 use super::definition::{MapState, State, StateKind};
 use super::expression::{Environment, Scope};
-use super::items::{self, MapRunRequest, Tolerance};
+use super::items::{self, Item, MapRunRequest, RawItem, Tolerance};
 use super::run::{Branch, Child, Iterations, Phase, Stage, Task, TaskResult};
 use super::step::{CallRequest, Step};
 
@@ -146,7 +146,7 @@ impl Step<'_> {
         };
         self.emit(branch, "MapStateStarted", json!({"length": items.len()}));
         Tolerance::new(map, &env, input)?;
-        let pending = items.iter().rev().map(Payload::from).collect();
+        let pending = items.into_iter().rev().map(|(_, item)| item).collect();
         branch.phase = Phase::Map(Box::new(Iterations {
             pending,
             running: Vec::new(),
@@ -178,7 +178,8 @@ impl Step<'_> {
             None => items::inline(map, env, input)?,
         };
         if !state.is_jsonata {
-            self.inspect(&name, "afterItemsPath", &Value::from(all.as_slice()));
+            let values = Payload::array(all.iter().map(|(_, item)| item));
+            self.inspect(&name, "afterItemsPath", &values.parse()?);
         }
         let tolerance = Tolerance::new(map, env, input)?;
         self.inspect(
@@ -218,12 +219,16 @@ impl Step<'_> {
         map: &MapState,
         env: &mut Environment<'_>,
         input: &Value,
-        all: Vec<Value>,
+        all: Vec<RawItem>,
     ) -> Result<(), Fault> {
         let name = env.visit.state.clone();
         let (mut selected, mut bytes) = (Vec::new(), 0);
-        for (index, item) in all.into_iter().enumerate() {
-            let input = items::select(map, env, input, index, item.into())?;
+        for (index, (key, text)) in all.into_iter().enumerate() {
+            let item = Item {
+                key,
+                ..Item::from(text.parse()?)
+            };
+            let input = items::select(map, env, input, index, item)?;
             bytes += input.len();
             if bytes > RESULTS_MAX_BYTES {
                 return Err(Failure::data_limit(&name).into());

@@ -30,24 +30,42 @@ impl From<Value> for Item {
     }
 }
 
-/// Returns the items that a state takes from its input.
+/// An item as JSON, with its name if it is a member of an object.
+pub(crate) type RawItem = (Option<String>, Payload);
+
+/// Returns the items that a state takes from its input. A distributed `Map` also accepts an object.
 pub(super) fn inline(
     map: &MapState,
     env: &Environment<'_>,
     input: &Value,
-) -> Result<Vec<Value>, Fault> {
-    match &map.items {
-        Some(field @ Expression::Jsonata(_)) => {
-            field.typed(env, input, "array", |value| value.as_array().cloned())
+) -> Result<Vec<RawItem>, Fault> {
+    let split = |value: &Value| -> Option<Vec<RawItem>> {
+        match value {
+            Value::Array(items) => Some(items.iter().map(|item| (None, item.into())).collect()),
+            Value::Object(object) if map.distributed.is_some() => Some(members(object)),
+            _ => None,
         }
-        field => match env.apply(field.as_ref(), input.clone())? {
-            Value::Array(items) => Ok(items),
-            other => Err(Fault::runtime(format!(
-                "Map state input must be an array but was: {}",
-                quote(&other)
-            ))),
-        },
+    };
+    match &map.items {
+        Some(field @ Expression::Jsonata(_)) => field.typed(env, input, "array", split),
+        field => {
+            let value = env.apply(field.as_ref(), input.clone())?;
+            split(&value).ok_or_else(|| {
+                Fault::runtime(format!(
+                    "Map state input must be an array but was: {}",
+                    quote(&value)
+                ))
+            })
+        }
     }
+}
+
+/// Returns an item for each member of an object.
+pub(crate) fn members(object: &Map<String, Value>) -> Vec<RawItem> {
+    object
+        .iter()
+        .map(|(name, value)| (Some(name.clone()), value.into()))
+        .collect()
 }
 
 /// Returns `MaxConcurrency`, which is 0 without a limit.
@@ -243,7 +261,7 @@ pub(crate) struct MapRunRequest {
     /// The state's input after `InputPath`.
     input: Payload,
     /// The items from the state's input, if it has no reader.
-    pub(crate) items: Vec<Payload>,
+    pub(crate) items: Vec<RawItem>,
     pub(crate) reader_arguments: Option<Payload>,
     pub(crate) writer_arguments: Option<Payload>,
     /// The reader's `MaxItems`, or 0.
@@ -283,7 +301,7 @@ impl MapRunRequest {
             visit: env.visit.clone(),
             variables: env.scope.flatten(),
             input: input.into(),
-            items: items.iter().map(Payload::from).collect(),
+            items,
             reader_arguments: reader
                 .map(|reader| arguments(&reader.arguments))
                 .transpose()?,

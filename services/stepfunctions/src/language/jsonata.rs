@@ -368,7 +368,16 @@ fn add_functions(evaluator: &mut Evaluator, request: &Request) -> Result<(), Eva
     };
     type Function = Box<dyn Fn(&[Value]) -> Option<Value>>;
     let functions: [(&str, Function); 8] = [
-        ("partition", Box::new(partition)),
+        (
+            "partition",
+            // A path with one match yields that value, and not an array.
+            Box::new(|all| match all {
+                [one, size] if !one.is_array() => {
+                    partition(&[vec![one.clone()].into(), size.clone()])
+                }
+                _ => partition(all),
+            }),
+        ),
         ("range", Box::new(range)),
         ("hash", Box::new(hash)),
         ("parse", Box::new(|all| parse_json(all.first()?.as_str()?))),

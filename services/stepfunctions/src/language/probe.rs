@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
-
 use super::data::Payload;
 use super::expression::Variables;
+use super::items::RawItem;
 use super::run::{Phase, Run, TaskResult};
 
 #[derive(Clone, Debug, Default)]
@@ -15,7 +14,7 @@ pub(crate) struct Probe {
     /// The outcome that replaces the state's work.
     pub(crate) mock: Option<TaskResult>,
     /// The items that replace those of an `ItemReader`.
-    pub(crate) reader_items: Option<Vec<Value>>,
+    pub(crate) reader_items: Option<Vec<RawItem>>,
     /// The number of iterations of a mocked `Map` that count as failed.
     pub(crate) failed_iterations: u32,
     /// The number of items of a mocked `Map`.
