@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use openraft::EntryPayload;
 
 use crate::raft::types::Entry;
@@ -49,7 +50,11 @@ impl EntryCache {
         self.entries.front().map(|entry| entry.log_id.index)
     }
 
-    pub(super) fn push(&mut self, entry: Entry) {
+    pub(super) fn push(&mut self, mut entry: Entry) {
+        // A received command is a slice of a buffer of 8 KiB or more, which `size` does not count.
+        if let EntryPayload::Normal(command) = &mut entry.payload {
+            command.0 = Bytes::copy_from_slice(&command.0);
+        }
         self.bytes += size(&entry);
         self.entries.push_back(entry);
     }
@@ -100,5 +105,29 @@ impl EntryCache {
         if let Some(entry) = self.entries.pop_front() {
             self.bytes -= size(&entry);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::types::{Command, LeaderId, LogId};
+
+    #[test]
+    fn an_entry_does_not_retain_the_buffer_in_which_it_arrived() {
+        let (mut cache, buffer) = (EntryCache::default(), Bytes::from(vec![7; 8_192]));
+        let leader_id = LeaderId {
+            term: 1,
+            node_id: 1,
+        };
+        cache.push(Entry {
+            log_id: LogId {
+                leader_id,
+                index: 1,
+            },
+            payload: EntryPayload::Normal(Command(buffer.slice(..10))),
+        });
+        assert!(buffer.is_unique());
+        assert_eq!(cache.bytes, ENTRY_OVERHEAD + 10);
     }
 }
