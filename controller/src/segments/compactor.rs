@@ -142,6 +142,7 @@ impl Compactor {
         if is_sweep {
             self.swept_ms = now_ms;
             self.unreadable.clear();
+            store.prune_indexes();
             surpluses = self.measure();
         }
         if !store.consensus.leadership().is_leader {

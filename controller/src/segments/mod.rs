@@ -296,6 +296,17 @@ impl SegmentStore {
         Ok(index)
     }
 
+    /// Drops the cached indexes of segments that were merged or deleted.
+    fn prune_indexes(&self) {
+        let blobs = self
+            .consensus
+            .read(|machine| machine.state().segment_blobs());
+        let live: BTreeSet<Digest> = blobs.into_iter().map(|(digest, _)| digest).collect();
+        for cache in [&self.indexes, &self.indexes_with_ids] {
+            cache.retain(|digest, _| live.contains(digest));
+        }
+    }
+
     /// Stores a segment as a blob. No query reads it until it is committed.
     async fn put(&self, kind: SegmentKind, content: Bytes) -> Result<SegmentInfo, Status> {
         let bytes = content.clone();
