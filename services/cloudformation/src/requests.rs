@@ -26,6 +26,11 @@ const PREFIX: &str = "cloudcontrol";
 const REQUEST_RETENTION_MS: u64 = 7 * 24 * 3_600_000;
 /// Deleted stacks are shown for 90 days.
 const STACK_RETENTION_MS: u64 = 90 * 24 * 3_600_000;
+/// The most deleted stacks that an account keeps, and the most completed requests. No API removes
+/// them, so they must not fill its share of the store. The limit is Hearth's own.
+const RETAINED_MAX: usize = 1_000;
+/// The time for which clients can read an outcome, however many newer ones there are.
+const RETENTION_MIN_MS: u64 = 3_600_000;
 /// The number of documents deleted per transaction.
 const AT_ONCE: usize = 50;
 
@@ -416,20 +421,20 @@ pub async fn cancel(cx: &Context, token: &str) -> Result<Option<RequestProgress>
 /// The controllers do not respond.
 pub(crate) async fn delete_expired(cx: &Context) -> Result<(), Error> {
     let now = cx.platform.unix_ms();
-    let mut old = Vec::new();
+    let (mut stacks, mut requests) = (Vec::new(), Vec::new());
     cx.each("", |found: Document<DeletedStack>| {
         let stack = found.value.0;
-        let retained = if stack.request.is_some() {
-            REQUEST_RETENTION_MS
+        let ages = if stack.request.is_some() {
+            &mut requests
         } else {
-            STACK_RETENTION_MS
+            &mut stacks
         };
         let ended_ms = stack.times.deleted_ms.unwrap_or(stack.times.created_ms);
-        if now.saturating_sub(ended_ms) > retained {
-            old.push(found.name);
-        }
+        ages.push((now.saturating_sub(ended_ms), found.name));
     })
     .await?;
+    let mut old = expired(stacks, STACK_RETENTION_MS);
+    old.extend(expired(requests, REQUEST_RETENTION_MS));
     for unique in old {
         StoredText::delete_unused(cx, &unique, &[]).await?;
         let mut events = Vec::new();
@@ -447,4 +452,30 @@ pub(crate) async fn delete_expired(cx: &Context) -> Result<(), Error> {
         cx.commit(plan).await?;
     }
     Ok(())
+}
+
+/// Returns the names that are too old or too many. Each comes with its age in milliseconds.
+fn expired(mut ages: Vec<(u64, String)>, retention_ms: u64) -> Vec<String> {
+    ages.sort_unstable();
+    let within = |max_ms| ages.partition_point(|(age_ms, _)| *age_ms <= max_ms);
+    let retained = within(retention_ms)
+        .min(RETAINED_MAX)
+        .max(within(RETENTION_MIN_MS));
+    ages.drain(retained..).map(|(_, name)| name).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_and_surplus_stacks_expire_but_recent_ones_never() {
+        let expire = |newest_ms: u64, count: u64| {
+            let ages = (0..count).rev().map(|n| (newest_ms + n, n.to_string()));
+            expired(ages.collect(), STACK_RETENTION_MS)
+        };
+        assert_eq!(expire(STACK_RETENTION_MS, 2), ["1"]);
+        assert_eq!(expire(RETENTION_MIN_MS, 1_002), ["1000", "1001"]);
+        assert!(expire(0, 1_002).is_empty());
+    }
 }
