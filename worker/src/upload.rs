@@ -341,8 +341,10 @@ impl Uploader {
             }
         }
         if let Some(store) = self.engine.logs.store() {
-            let (cursors, written) = (self.cursors.lock(), store.last_written());
-            for account in store.accounts() {
+            let (mut cursors, written) = (self.cursors.lock(), store.last_written());
+            let accounts = store.accounts();
+            cursors.retain(|account, _| accounts.binary_search(account).is_ok());
+            for account in accounts {
                 if cursors.get(&account).is_none_or(|after| *after < written) {
                     jobs.push((account, UploadJob::Logs(store.clone())));
                 }

@@ -53,8 +53,7 @@ pub(crate) fn seal(
         .map_or(Ok(()), |folder| File::open(folder)?.sync_all())
 }
 
-/// Deletes a segment's file, and any parent folders that become empty, except for the account's
-/// folder.
+/// Deletes a segment's file, and any parent folders that become empty below `root`.
 pub(crate) fn delete(root: &Path, path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -62,7 +61,7 @@ pub(crate) fn delete(root: &Path, path: &Path) -> io::Result<()> {
         Ok(()) | Err(_) => {}
     }
     let folders = path.ancestors().skip(1);
-    let below = folders.take_while(|folder| folder.parent().is_some_and(|up| up != root));
+    let below = folders.take_while(|folder| *folder != root);
     for folder in below {
         if !folder.starts_with(root) || fs::remove_dir(folder).is_err() {
             // Stop at the first folder that cannot be removed, which means that it is not empty.

@@ -208,7 +208,7 @@ impl LogStore {
         keys.into_iter().map(|k| (k.account, k.group)).collect()
     }
 
-    /// Returns the accounts that have groups.
+    /// Returns the accounts that have groups, sorted.
     pub fn accounts(&self) -> Vec<AccountId> {
         self.shared().index().accounts()
     }

@@ -10,6 +10,20 @@ fn delete(fixture: &Fixture, name: &str, before_ms: u64) {
 }
 
 #[test]
+fn an_account_without_events_has_no_folder() {
+    let mut fixture = Fixture::new(small());
+    let folder = fixture.dir.path().join(account().as_str());
+    for deleted_ms in [NOW_MS + 10, NOW_MS + 20] {
+        fixture.append_and_write("g", "s", &[(1, "a")]);
+        assert!(folder.exists());
+        fixture.clock.advance_ms(10);
+        delete(&fixture, "g", deleted_ms);
+        fixture.writer.step();
+        assert!(!folder.exists());
+    }
+}
+
+#[test]
 fn deleted_events_disappear_at_once_and_their_segments_soon() {
     let mut fixture = Fixture::new(small());
     fixture.append_and_write("g", "old", &[(1, "a"), (NOW_MS + 9_000, "b")]);
