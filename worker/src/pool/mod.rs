@@ -154,7 +154,9 @@ impl Engine {
 
     /// Sets the operator's order to drain. The gateways and the leader learn of it soon.
     pub(crate) fn order_drain(&self, drain: bool) {
-        self.condition.drain_ordered.store(drain, Ordering::Release);
+        if self.condition.drain_ordered.swap(drain, Ordering::AcqRel) != drain {
+            tracing::info!(drain, "the operator changed this worker's drain setting");
+        }
         self.wake_uploader();
         self.shared.changes.next();
     }

@@ -419,10 +419,6 @@ impl LeaderSearch {
                 return capacity::set_reservations(&self.engine, &order);
             }
             Order::SetDraining(order) => {
-                info!(
-                    draining = order.draining,
-                    "the operator changed this worker's drain setting"
-                );
                 return self.engine.order_drain(order.draining);
             }
             // The caller handles these orders.
