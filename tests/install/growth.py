@@ -2,6 +2,7 @@
 
 import collections
 import contextlib
+import csv
 import os
 
 ROLES = ("controller", "worker", "gateway", "storage")
@@ -57,6 +58,7 @@ def growing(samples):
 
 
 def draw(samples, minutes, file):
+    """Writes the chart, and its values to a CSV file beside it."""
     import matplotlib
     from matplotlib.figure import Figure
 
@@ -69,3 +71,6 @@ def draw(samples, minutes, file):
         panel.set_ylim(0, None)
         panel.legend(frameon=False)
     figure.savefig(file, metadata={"Date": None})
+    with file.with_suffix(".csv").open("w") as table:
+        rows = [[minute, *map(one.get, samples[-1])] for minute, one in zip(minutes, samples, strict=True)]
+        csv.writer(table).writerows([["minute", *map(": ".join, samples[-1])], *rows])
