@@ -97,6 +97,9 @@ def test_each_execution_ends_once_while_nodes_are_killed(cluster):
         )
         while not stopping.wait(KILL_EVERY):
             wanted = next(order)
+            if wanted["role"] == "controller":
+                # On a busy machine, a restart takes longer than the pause. Further kills would leave no majority.
+                until(lambda: all(one["ready"] for one in cluster.nodes("controller")), "all controllers", 120)
             node = next(one for one in cluster.nodes(wanted["role"]) if one["id"] == wanted["id"])
             if node["pid"]:
                 cluster.kill(node)
