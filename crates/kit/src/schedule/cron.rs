@@ -10,6 +10,7 @@ const MONTHS: [&str; 12] = [
     "JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC",
 ];
 const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
+const YEARS: RangeInclusive<u16> = 1970..=2199;
 /// The maximum number of days searched for the next match. It covers the longest possible gap
 /// between two matches: that between two February 29ths that are Mondays, around the year 2100.
 const SEARCHED_DAYS: usize = 41 * 366;
@@ -64,7 +65,7 @@ impl Cron {
             hours: numbers(hours, 0..=23, &[])?,
             days,
             months: numbers(month, 1..=12, &MONTHS)?,
-            years: numbers(years, 1970..=2199, &[])?,
+            years: numbers(years, YEARS, &[])?,
         })
     }
 
@@ -136,7 +137,8 @@ fn small(number: u16) -> Option<u8> {
     .ok()
 }
 
-/// Parses a field: `*`, `3`, `MON-FRI`, `1,15`, `0/6` or `8-17/2`.
+/// Parses a field: `*`, `3`, `MON-FRI`, `1,15`, `0/6` or `8-17/2`. A range such as `20-2` wraps
+/// around, except for years.
 fn numbers(field: &str, range: RangeInclusive<u16>, names: &[&str]) -> Option<BTreeSet<u8>> {
     let number = |text: &str| parse_number(text, range.clone(), names);
     let (least, max) = (small(*range.start())?, small(*range.end())?);
@@ -153,10 +155,14 @@ fn numbers(field: &str, range: RangeInclusive<u16>, names: &[&str]) -> Option<BT
             (None, Some(_)) => (number(span)?, max),
             (None, None) => (number(span)?, number(span)?),
         };
-        if from > to {
+        let step = step.unwrap_or(1);
+        if from <= to {
+            all.extend((from..=to).step_by(step));
+        } else if range == YEARS {
             return None;
+        } else {
+            all.extend((from..=max).chain(least..=to).step_by(step));
         }
-        all.extend((from..=to).step_by(step.unwrap_or(1)));
     }
     Some(all)
 }
