@@ -115,7 +115,7 @@ run_pytest() { run_python -m pytest -q --durations=20 --durations-min=8 "$@"; }
 pip_install() { run .venv/bin/pip install -q --disable-pip-version-check "$@"; }
 
 # Builds an earlier commit in the worktree OLD_TREE, which is kept for the next time.
-OLD=${OLD:-${BASE:-HEAD~1}}
+OLD=${OLD:-${BASE-}}
 OLD_TREE=target/old
 build_old() {
   local commit

@@ -35,7 +35,7 @@ jobs:
           - test SUITE=sdks
           - test SUITE=stacks
           - test SUITE=dist
-          - test SUITE=upgrade OLD=HEAD~1
+          - test SUITE=upgrade
           - sim SEEDS=200
           - sim NAME=mutants
           - fuzz
@@ -52,7 +52,7 @@ jobs:
       - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends ca-certificates git make
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 2
+          fetch-depth: 0
           persist-credentials: false
       # The upgrade suite runs git, and the checkout belongs to a user outside the container.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"

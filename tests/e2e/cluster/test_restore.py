@@ -58,6 +58,7 @@ def handler(event, context):
 SLEEP_SECONDS = 30
 LOSS_WINDOW_SECONDS = 10
 STACKS = 8
+LARGE_OBJECT = b"content" * 500_000
 
 
 def arn(service, resource):
@@ -166,9 +167,9 @@ def check_workflows(api, flows, executions):
         check_history(flows.history(one))
 
 
-def start_streams(api):
+def start_streams(api, content=LARGE_OBJECT):
     api("s3").create_bucket(Bucket="data")
-    api("s3").put_object(Bucket="data", Key="object", Body=b"content" * 500_000)
+    api("s3").put_object(Bucket="data", Key="object", Body=content)
     create(api("lambda"), "reporter", {"app.py": REPORTER}, role=ROLE, Timeout=120)
     table = create_table(api("dynamodb"), "table", stream="KEYS_ONLY")
     api("kinesis").create_stream(StreamName="stream", ShardCount=1)
@@ -188,8 +189,8 @@ def write_and_see(api, text):
     return [receive(api, queue, lambda bodies: text in bodies) for queue in ("items", "records")]
 
 
-def check_storage(api):
-    assert api("s3").get_object(Bucket="data", Key="object")["Body"].read() == b"content" * 500_000
+def check_storage(api, content=LARGE_OBJECT):
+    assert api("s3").get_object(Bucket="data", Key="object")["Body"].read() == content
     assert "Item" in api("dynamodb").get_item(TableName="table", Key={"id": {"S": "before"}})
 
 
@@ -244,22 +245,22 @@ def write_records(api):
     for _ in range(3):
         invoke(api("lambda"), "billed")
     api("cloudwatch").put_metric_data(Namespace="shop", MetricData=[{"MetricName": "orders", "Value": 7}])
-    check_records(api)
+    check_records(api, time.time())
     return time.time() + LOSS_WINDOW_SECONDS
 
 
-def check_records(api):
+def check_records(api, now):
     def records():
         lines = api("logs").filter_log_events(logGroupName="/aws/lambda/billed", filterPattern="REPORT")["events"]
         points = api("cloudwatch").get_metric_statistics(
             Namespace="shop",
             MetricName="orders",
-            StartTime=time.time() - 3600,
-            EndTime=time.time() + 120,
+            StartTime=now - 3600,
+            EndTime=now + 120,
             Period=60,
             Statistics=["Sum"],
         )["Datapoints"]
-        today, day = datetime.datetime.now(datetime.UTC).date(), datetime.timedelta(days=1)
+        today, day = datetime.datetime.fromtimestamp(now, datetime.UTC).date(), datetime.timedelta(days=1)
         days = api("ce").get_cost_and_usage(
             TimePeriod={"Start": str(today - day), "End": str(today + day)},
             Granularity="DAILY",
@@ -380,7 +381,7 @@ def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup):
     check_workflows(api, flows, workflows)
     checks = {
         "messages": pool.submit(check_messages, api),
-        "records": pool.submit(check_records, api),
+        "records": pool.submit(check_records, api, time.time()),
         "timers": pool.submit(check_timers, api, execution, destroyed),
         **{sample.stack.name: pool.submit(sample.check, api) for sample in samples},
     }
