@@ -59,9 +59,9 @@ fn main() -> ExitCode {
         command => command,
     };
     if matches!(command, Command::Controller(_))
-        && let Err(error) = limit_malloc_arenas()
+        && let Err(error) = configure_malloc()
     {
-        return fail(&anyhow::Error::new(error).context("restarting with MALLOC_ARENA_MAX"));
+        return fail(&anyhow::Error::new(error).context("restarting with malloc's settings"));
     }
     keep_freed_memory();
     let mut builder = tokio::runtime::Builder::new_multi_thread();
@@ -81,18 +81,25 @@ fn main() -> ExitCode {
     outcome.unwrap_or_else(|error| fail(&error))
 }
 
-/// Restarts this process with few malloc arenas, unless the operator has chosen their number. glibc
-/// has eight for each core, and a controller's many threads leave freed memory in all of them. It
-/// reads the variable only at the start of a process.
-fn limit_malloc_arenas() -> io::Result<()> {
-    const VARIABLE: &str = "MALLOC_ARENA_MAX";
-    if std::env::var_os(VARIABLE).is_some() {
+/// Restarts a controller with settings that make glibc return freed memory (mallopt(3)), which it
+/// reads only at the start of a process. The operator's own values stay.
+fn configure_malloc() -> io::Result<()> {
+    let mut variables = vec![
+        // The default is eight for each core, and many threads leave freed memory in all of them.
+        ("MALLOC_ARENA_MAX", "4"),
+        // Snapshots and sled's buffers would leave holes between long-lived entries. Fixed
+        // thresholds also turn `keep_freed_memory` off.
+        ("MALLOC_MMAP_THRESHOLD_", "262144"),
+        ("MALLOC_TRIM_THRESHOLD_", "1048576"),
+    ];
+    variables.retain(|(name, _)| std::env::var_os(name).is_none());
+    if variables.is_empty() {
         return Ok(());
     }
     let mut args = std::env::args_os();
     let mut command = std::process::Command::new(std::env::current_exe()?);
     command.arg0(args.next().unwrap_or_default()).args(args);
-    Err(command.env(VARIABLE, "4").exec())
+    Err(command.envs(variables).exec())
 }
 
 /// Lets glibc keep up to 32 MiB of freed memory in each arena, so that the next large payload needs

@@ -3,6 +3,7 @@
 import collections
 import datetime
 import itertools
+import json
 import os
 import statistics
 import threading
@@ -36,7 +37,9 @@ idle_timeout = "2m"
 code_cache = "1MiB"
 memory_mib = 4096
 """
-ECHO = "def handler(event, context):\n    print(event)\n    return 'done'\n"
+ECHO = "def handler(event, context):\n    print(str(event)[:200])\n    return 'done'\n"
+# With this size, the write buffers of the message log are flushed many times in a run.
+MESSAGE = json.dumps({"data": "x" * 16_000})
 WRITER = """
 import boto3
 s3, db = boto3.client("s3"), boto3.client("dynamodb")
@@ -95,9 +98,9 @@ def deploy(first, second, third):
     express = flows.create(chain(Call=task(arns["express"])), type="EXPRESS")
     return {
         "invoke": lambda n: invoke_ok(functions, "invoke", n),
-        "event": lambda n: functions.invoke(FunctionName="event", InvocationType="Event", Payload=str(n)),
+        "event": lambda n: functions.invoke(FunctionName="event", InvocationType="Event", Payload=MESSAGE),
         "api": lambda n: browser.open(f"{url}/{n:02}", timeout=45).read(),
-        "bus": lambda n: events.put_events(Entries=[{"Source": "load", "DetailType": str(n), "Detail": "{}"}]),
+        "bus": lambda n: events.put_events(Entries=[{"Source": "load", "DetailType": str(n), "Detail": MESSAGE}]),
         "stream": lambda n: kinesis.put_record(StreamName="data", PartitionKey=str(n), Data=b"record"),
         "standard": lambda n: flows.start(standard, n),
         "express": lambda n: flows.api.start_sync_execution(stateMachineArn=express)["output"],
