@@ -161,6 +161,13 @@ def test_limits_still_apply_after_an_action_of_systemd(client, name, action):
     invoke_ok(client, name, {})
 
 
+def test_the_worker_turns_off_the_oom_kill_of_its_whole_cgroup(machines):
+    # This policy sets memory.oom.group, as a kubelet does for a container.
+    shell("echo OOMPolicy=kill >>/etc/systemd/system/hearth@worker.service.d/limit.conf; systemctl daemon-reload")
+    shell("systemctl restart hearth@worker")
+    until(lambda: shell(f"cat {UNIT}/memory.oom.group") == "0", "the worker has reset it", 240, 2)
+
+
 def test_a_stopped_unit_leaves_no_cgroup(machines):
     shell("systemctl stop hearth@worker")
     # The check of `hearth join` has created this empty parent, which workers without a unit share.

@@ -39,6 +39,14 @@ impl HierarchyV2 {
         // ancestors.
         let mut level = root.to_owned();
         enable_root_controllers(root)?;
+        // A kubelet sets this for each container. If the pod or the node lacks memory, the kernel
+        // would then kill the worker and all sandboxes instead of one sandbox.
+        if read_number(&root.join("memory.oom.group")) == Some(1) {
+            // A cgroup namespace with `nsdelegate` may not change it on older kernels.
+            if let Err(error) = write(root, "memory.oom.group", "0") {
+                tracing::warn!(%error, "a lack of memory will kill all sandboxes at once");
+            }
+        }
         for part in below {
             level.push(part);
             write(&level, "cgroup.subtree_control", CONTROLLERS)?;
