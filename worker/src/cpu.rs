@@ -60,7 +60,7 @@ impl CpuMonitor {
         self.count
     }
 
-    /// Returns the moving average of the CPU use.
+    /// Returns the moving average of [`busy_per_mille`].
     pub(crate) fn busy_per_mille(&self) -> u64 {
         self.last.lock().busy_per_mille
     }
@@ -74,7 +74,7 @@ impl CpuMonitor {
             && let Some(times) = read()
         {
             let idle_percent = idle_percent(last.times, times, passed_us);
-            let busy = 100_u64.saturating_sub(idle_percent) * 10;
+            let busy = busy_per_mille(last.times, times, passed_us);
             let (sum, weight) = (
                 last.busy_per_mille * AVERAGE_US + busy * passed_us,
                 AVERAGE_US + passed_us,
@@ -94,9 +94,9 @@ impl CpuMonitor {
     }
 }
 
-/// Returns the share of the sandboxes' CPU time that was unused between two readings. Under a quota,
+/// Returns the unused and the total CPU time between two readings, in microseconds. Under a quota,
 /// the host's other CPUs are of no use.
-fn idle_percent(before: CpuTimes, after: CpuTimes, passed_us: u64) -> u64 {
+fn idle_and_total_us(before: CpuTimes, after: CpuTimes, passed_us: u64) -> (u64, u64) {
     let mut could_us = passed_us.saturating_mul(after.cpus);
     let mut idle_us = after.idle_us.saturating_sub(before.idle_us);
     if let (Some(before), Some(after)) = (before.quota, after.quota) {
@@ -104,7 +104,23 @@ fn idle_percent(before: CpuTimes, after: CpuTimes, passed_us: u64) -> u64 {
         let used_us = after.used_us.saturating_sub(before.used_us);
         idle_us = idle_us.min(could_us.saturating_sub(used_us));
     }
-    idle_us.saturating_mul(100) / could_us.max(1)
+    (idle_us, could_us)
+}
+
+fn idle_percent(before: CpuTimes, after: CpuTimes, passed_us: u64) -> u64 {
+    let (idle_us, total_us) = idle_and_total_us(before, after, passed_us);
+    idle_us.saturating_mul(100) / total_us.max(1)
+}
+
+/// Returns the share that sandboxes used of the CPU time that other processes left. An idle worker
+/// on a busy host must not make an autoscaler add workers.
+fn busy_per_mille(before: CpuTimes, after: CpuTimes, passed_us: u64) -> u64 {
+    let (idle_us, total_us) = idle_and_total_us(before, after, passed_us);
+    let used_us = match (before.sandboxes_us, after.sandboxes_us) {
+        (Some(before), Some(after)) => after.saturating_sub(before),
+        _ => total_us.saturating_sub(idle_us),
+    };
+    used_us.saturating_mul(1_000) / used_us.saturating_add(idle_us).max(1)
 }
 
 #[cfg(test)]
@@ -117,6 +133,7 @@ mod tests {
         let times = |idle_us, used_us| CpuTimes {
             cpus: 64,
             idle_us,
+            sandboxes_us: None,
             quota: Some(CpuQuota {
                 millis: 2_000,
                 used_us,
@@ -130,13 +147,33 @@ mod tests {
     }
 
     #[test]
+    fn other_processes_do_not_make_an_idle_worker_busy() {
+        let times = |idle_us, sandboxes_us| CpuTimes {
+            cpus: 1,
+            idle_us,
+            sandboxes_us,
+            quota: None,
+        };
+        for (idle_us, used_us, expected) in [
+            (200, Some(0), 0),
+            (0, Some(0), 0),
+            (100, Some(100), 500),
+            (0, Some(200), 1_000),
+            (200, None, 800),
+        ] {
+            let (before, after) = (times(0, Some(0)), times(idle_us, used_us));
+            assert_eq!(busy_per_mille(before, after, 1_000), expected);
+        }
+    }
+
+    #[test]
     fn cpus_are_saturated_while_they_have_nearly_no_idle_time() {
         let cpus = CpuMonitor::new(2);
         let at = |now_ms: u64, idle_ms: u64| {
             let times = CpuTimes {
                 cpus: 2,
                 idle_us: idle_ms * 1_000,
-                quota: None,
+                ..CpuTimes::default()
             };
             cpus.saturated(now_ms * 1_000, || Some(times)) == 2
         };

@@ -413,6 +413,8 @@ pub struct CpuTimes {
     pub cpus: u64,
     /// The sum of their idle times since boot, in microseconds.
     pub idle_us: u64,
+    /// The CPU time of the sandboxes so far, in microseconds, if it is known.
+    pub sandboxes_us: Option<u64>,
     /// The CPU limit of the container that holds the sandboxes, if it has one.
     pub quota: Option<CpuQuota>,
 }

@@ -428,6 +428,7 @@ impl Driver for NativeDriver {
     fn cpu_times(&self) -> Option<CpuTimes> {
         let quota = self.hierarchy.as_ref().and_then(|one| one.cpu_quota());
         Some(CpuTimes {
+            sandboxes_us: self.hierarchy.as_ref().and_then(|one| one.cpu_used_us()),
             quota,
             ..super::cpu_times::read()?
         })

@@ -75,6 +75,9 @@ pub trait CgroupHierarchy: Debug + Send + Sync {
     /// Returns the CPU limit of the hierarchy's root, which has one only in a container.
     fn cpu_quota(&self) -> Option<CpuQuota>;
 
+    /// Returns the CPU time of all present and past sandboxes, in microseconds, if it is known.
+    fn cpu_used_us(&self) -> Option<u64>;
+
     /// Removes the worker's own directories, once no group is left. Directories that are still in
     /// use stay.
     fn retire(&self);

@@ -132,6 +132,10 @@ impl CgroupHierarchy for HierarchyV1 {
         })
     }
 
+    fn cpu_used_us(&self) -> Option<u64> {
+        self.unified.as_ref()?.cpu_used_us()
+    }
+
     fn retire(&self) {
         for base in self.bases() {
             // Harmless: The worker's next start sweeps and reuses a directory that remains.

@@ -212,6 +212,10 @@ impl CgroupHierarchy for HierarchyV2 {
         })
     }
 
+    fn cpu_used_us(&self) -> Option<u64> {
+        read_field(&self.base.join("cpu.stat"), "usage_usec")
+    }
+
     fn retire(&self) {
         // Harmless: The worker's next start sweeps and reuses a directory that remains.
         let _ = remove_directory(&self.base);
