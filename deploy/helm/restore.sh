@@ -50,7 +50,8 @@ esac
 
 kube() { kubectl --namespace "$namespace" "$@"; }
 say() { printf '\n== %s\n' "$*"; }
-of_roles() { echo "app.kubernetes.io/instance=$release,app.kubernetes.io/component in ($1)"; }
+label() { kube get "statefulset/$name-controller" -o "jsonpath=app.kubernetes.io/$1={.metadata.labels.app\.kubernetes\.io/$1}"; }
+of_roles() { echo "$selector,app.kubernetes.io/component in ($1)"; }
 set_key() { kube patch "$state" --type=merge --patch "{\"data\": {\"$1\": $2}}" >/dev/null; }
 
 # restart ROLE,...
@@ -125,6 +126,8 @@ check_backup() {
   contents=$(with_backup "$first" controller restore --dry-run)
   echo "$contents"
   [ -n "$keeps_storage" ] || grep -q 'tables and streams$' <<<"$contents" || fail "the backup has no buckets, tables and streams: use --keep-storage"
+  [ -n "$keeps_storage$has_postgres" ] ||
+    echo "If your database has data, the cluster stays stopped until you rename its schema hearth, and run this again."
   [ -z "$is_confirmed" ] || return 0
   context=$(kubectl config current-context)
   read -rp "Replace the data of $name in the namespace $namespace of $context with this backup? [y/N] " answer || true
@@ -137,10 +140,11 @@ restore_storage() {
   pod=$(kube get pod --selector "$(of_roles storage)" -o 'jsonpath={.items[0].metadata.name}')
   await "$pod" storage
   upload "$pod"
-  advice="Your database must have no data: run ALTER SCHEMA hearth RENAME TO $old there, or use --keep-storage"
+  advice="Your database must have no data: run ALTER SCHEMA hearth RENAME TO lost_$(date -u +%Y%m%d_%H%M%S) there"
   if [ -n "$has_postgres" ]; then
     advice="The old data is in the schema $old"
     primary=$(kube get pod --selector "patroni-cluster=$name-postgres,role=primary" -o name)
+    set_key storage-progress '"begun"'
     kube exec -i "${primary:?PostgreSQL has no primary}" -- psql --quiet --set ON_ERROR_STOP=1 hearth <<END
 SELECT CASE WHEN to_regnamespace('$old') IS NULL THEN 'ALTER SCHEMA hearth RENAME TO $old' ELSE 'DROP SCHEMA hearth CASCADE' END
   WHERE to_regnamespace('hearth') IS NOT NULL \gexec
@@ -179,12 +183,16 @@ END
 
 first=$name-controller-0 state=configmap/$name-restore copy=/var/lib/hearth/restore.tar
 replicas=$(kube get "statefulset/$name-controller" -o 'jsonpath={.spec.replicas}')
-release=$(kube get "statefulset/$name-controller" -o 'jsonpath={.metadata.labels.app\.kubernetes\.io/instance}')
+# The other charts of a release have the same instance.
+selector=$(label instance),$(label name)
 has_storage=$(kube get "deployment/$name-storage" --ignore-not-found -o name)
 has_postgres=$(kube get "statefulset/$name-postgres" --ignore-not-found -o name)
 has_state=$(kube get "$state" --ignore-not-found -o name)
 # The name of the old data. It is set from the moment at which the cluster is stopped.
 old=$(kube get "$state" --ignore-not-found -o 'jsonpath={.data.old}')
+storage_progress=$(kube get "$state" --ignore-not-found -o 'jsonpath={.data.storage-progress}')
+[ -z "$keeps_storage" ] || [ -z "$storage_progress" ] ||
+  fail "an earlier run has begun to replace the storage, whose old data is in the schema $old. Run this without --keep-storage"
 [ -n "$has_storage" ] || keeps_storage=yes
 
 trap on_exit EXIT
@@ -207,6 +215,6 @@ restart storage,worker
 kube delete "$state" >/dev/null
 trap - EXIT
 restart gateway
-kube rollout status statefulset,deployment --selector "app.kubernetes.io/instance=$release" --timeout=15m >/dev/null
+kube rollout status statefulset,deployment --selector "$selector" --timeout=15m >/dev/null
 echo "The backup is restored. When the cluster works, delete /var/lib/hearth/$old in each controller's pod."
-[ -n "$keeps_storage" ] || echo "In the database, DROP SCHEMA $old CASCADE frees the space of the old storage."
+[ -n "$keeps_storage" ] || [ -z "$has_postgres" ] || echo "In the database, DROP SCHEMA $old CASCADE frees the space of the old storage."

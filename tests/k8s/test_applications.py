@@ -84,6 +84,8 @@ def test_one_command_restores_a_backup(release, album, tmp_path):
     with subprocess.Popen([*restore, backup], stdout=subprocess.PIPE, text=True, start_new_session=True) as interrupted:
         assert "== Restoring the controllers\n" in interrupted.stdout
         os.killpg(interrupted.pid, signal.SIGKILL)
+    rejected = run(*restore, "--keep-storage", backup, check=False)
+    assert rejected.returncode != 0 and "begun to replace the storage" in rejected.stderr, rejected.stderr
     print(run(*restore, backup).stdout)
     query = "SELECT count(*) FROM pg_namespace WHERE nspname LIKE 'lost%'"
     assert release.kubectl("exec", release.primary(), "--", "psql", "hearth", "-Atc", query).stdout == "1\n"
