@@ -78,7 +78,10 @@ GOOD = {
         "podSecurityContext": {"runAsUser": 1000},
         **{role: USUAL for role in (*ROLES, "postgres")},
     },
-    "KEDA": {"worker": {"autoscaling": {"keda": {"enabled": True, "prometheusUrl": "http://prometheus:9090"}}}},
+    "KEDA": {
+        "worker": {"autoscaling": {"keda": {"enabled": True, "prometheusUrl": "http://prometheus:9090"}}},
+        "networkPolicy": {"metricsFrom": [{"namespaceSelector": {}}]},
+    },
     "a fixed number of workers": {"worker": {"replicas": 12, "maxUnavailable": 2, "autoscaling": {"enabled": False}}},
     "a controller replaced": {"controller": {"ids": [1, 4, 3]}},
     # The image of all roles does not exist here, and no node takes a pod without tolerations.
@@ -232,6 +235,8 @@ BAD = [
     ({"worker": {"resources": {"limits": {"memory": "2Gi"}}}}, "at least 2560Mi"),
     ({"worker": {"replicas": 11}}, "raise worker.autoscaling.maxReplicas"),
     ({"worker": {"autoscaling": {"keda": {"enabled": True}}}}, "needs prometheusUrl"),
+    ({"worker": GOOD["KEDA"]["worker"]}, "networkPolicy.metricsFrom"),
+    ({"worker": {"autoscaling": {"keda": {"targetSaturation": 1}}}}, "targetSaturation"),
     ({"worker": {"maxUnavailable": "100%"}}, "maxUnavailable"),
     ({"gateway": {"service": {"nodePort": 30080}}}, "needs gateway.service.type NodePort"),
     ({"controller": {"backupSecretName": "backups"}}, "needs controller.options.backup.s3.bucket"),
@@ -767,6 +772,17 @@ def check_running_postgres():
         check_bad({"postgres": {"replicas": 1}}, "cannot be lowered", chart)
 
 
+def null_values(defaults):
+    """Returns values in which each empty table or list is null, as when its last entry is a comment."""
+    tables = {key: null_values(value) for key, value in defaults.items() if isinstance(value, dict)}
+    return tables | {key: None for key, value in defaults.items() if value in ({}, [])}
+
+
+def check_null_values():
+    values = null_values(yaml.safe_load((CHART / "values.yaml").read_text()))
+    expect(render(values) == render({}), "null values change the manifests")
+
+
 def check_clusters():
     """Checks the rejections that depend on responses of the cluster."""
     for question, response, values, names in BAD_CLUSTERS:
@@ -807,6 +823,8 @@ def main():
         print("ok   an upgrade keeps the controllers' number and ids")
         check_running_postgres()
         print("ok   an upgrade keeps the replicas of PostgreSQL")
+        check_null_values()
+        print("ok   null is the same as an empty table or list")
         check_clusters()
         for release in BAD_NAMES:
             print(f"ok   refused: release {release}: {check_bad({}, 'choose a release name', release=release)}")

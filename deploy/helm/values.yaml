@@ -119,6 +119,7 @@ worker:
   options: {}                 # any other key of `hearth worker --sample`
   labels: {}                  # labels that placement may ask for. A change also restarts the controllers (docs/services/capacity-providers.md)
   antiAffinity: soft
+  lookupApiServers: true      # Helm reads the addresses of Kubernetes' API servers, and functions may not reach them
   hostDevices: true           # mounts the node's /dev: loop devices for /tmp of sandboxes. Else /tmp is charged to memory
   fileSystems: {}             # volumes at /srv/NAME for options.access_points, e.g. {shared: {nfs: {server: nas, path: /export}}}
   volume:                     # unpacked code, added runtimes, logs, images of /tmp. Local disks are best

@@ -5,7 +5,7 @@
 {{- $values := merge (deepCopy .values) (dict "securityContext" dict) -}}
 {{- $spec := $pod.spec -}}
 {{- $main := first $spec.containers -}}
-{{- $_ := merge $pod.metadata.labels $values.podLabels .root.Values.commonLabels -}}
+{{- $_ := merge $pod.metadata.labels ($values.podLabels | default dict) (.root.Values.commonLabels | default dict) -}}
 {{- $affinity := include "hearth.apart" . | fromYaml -}}
 {{- range $kind, $rules := $values.affinity }}{{ $_ := set $affinity $kind $rules }}{{ end -}}
 {{- $_ := set $spec "affinity" $affinity -}}
@@ -61,7 +61,7 @@ imagePullSecrets:
 nodeSelector:
   {{- toYaml . | nindent 2 }}
 {{- end }}
-{{- with .values.affinity.nodeAffinity }}
+{{- with (.values.affinity).nodeAffinity }}
 affinity: {nodeAffinity: {{ toJson . }}}
 {{- end }}
 {{- with .values.tolerations }}
@@ -77,7 +77,7 @@ priorityClassName: {{ . }}
 {{- define "hearth.secretsPod" -}}
 metadata:
   labels:
-    {{- merge (include "hearth.helperLabels" (dict "root" .root "role" "secrets") | fromYaml) .root.Values.commonLabels | toYaml | nindent 4 }}
+    {{- merge (include "hearth.helperLabels" (dict "root" .root "role" "secrets") | fromYaml) (.root.Values.commonLabels | default dict) | toYaml | nindent 4 }}
 spec:
   serviceAccountName: {{ .name }}
   automountServiceAccountToken: true

@@ -55,7 +55,7 @@ postgresql:
   remove_data_directory_on_diverged_timelines: true
   parameters:
     # Twice the connections of the storage nodes, because those of a lost node remain for some seconds.
-    max_connections: {{ max 300 (mul 2 .Values.storage.replicas (dig "postgres" "connections" 24 .Values.storage.options)) }}
+    max_connections: {{ max 300 (mul 2 .Values.storage.replicas (dig "postgres" "connections" 24 (.Values.storage.options | default dict))) }}
     max_wal_size: {{ min 1024 (div $mib 10) }}MB
     max_slot_wal_keep_size: {{ div $mib 10 }}MB
 {{- end -}}
@@ -121,5 +121,5 @@ postgresql:
     - hostssl replication replicator all scram-sha-256
     - hostssl postgres replicator,rewinder all scram-sha-256
   parameters:
-    {{- mergeOverwrite $parameters .Values.postgres.parameters | toYaml | nindent 4 }}
+    {{- mergeOverwrite $parameters (.Values.postgres.parameters | default dict) | toYaml | nindent 4 }}
 {{- end -}}

@@ -26,6 +26,9 @@
 {{- if and .Values.worker.autoscaling.keda.enabled (not .Values.worker.autoscaling.enabled) }}
 {{- fail "worker.autoscaling.keda.enabled needs worker.autoscaling.enabled" }}
 {{- end }}
+{{- if and .Values.worker.autoscaling.keda.enabled .Values.networkPolicy.enabled (not .Values.networkPolicy.metricsFrom) }}
+{{- fail "worker.autoscaling.keda needs the workers' metrics, which nobody may read: add Prometheus to networkPolicy.metricsFrom" }}
+{{- end }}
 {{- /* `lookup` finds nothing without a cluster, or if Helm is still to create the namespace. */}}
 {{- $namespace := lookup "v1" "Namespace" "" .Release.Namespace | default dict }}
 {{- $level := dig "metadata" "labels" "pod-security.kubernetes.io/enforce" "privileged" $namespace }}

@@ -45,14 +45,14 @@
 {{- $_ := set $role "buckets" dict }}
 {{- range $table, $value := dict "blobs" "s3SecretName" "backup" "backupSecretName" }}
 {{- with get $values $value }}
-{{- if not (dig $table "s3" "bucket" "" $values.options) }}
+{{- if not (dig $table "s3" "bucket" "" ($values.options | default dict)) }}
 {{- fail (printf "controller.%s needs controller.options.%s.s3.bucket" $value $table) }}
 {{- end }}
 {{- $_ := set $role.buckets (printf "%s-s3" $table) . }}
 {{- $_ := mergeOverwrite $options (dict $table (dict "s3" (dict "secret_access_key_file" (printf "/etc/hearth/%s-s3/secret-access-key" $table)))) }}
 {{- end }}
 {{- end }}
-{{- $_ := set $role "options" (mergeOverwrite $options (deepCopy $values.options)) }}
+{{- $_ := set $role "options" (mergeOverwrite $options ($values.options | default dict | deepCopy)) }}
 {{- $silent := $role.options.workers.silent_after | default "2s" }}
 {{- if le (include "hearth.milliseconds" .Values.workerLease | int64) (include "hearth.milliseconds" $silent | int64) }}
 {{- fail (printf "workerLease is %s: it must be longer than %s, after which a silent worker counts as gone" .Values.workerLease $silent) }}

@@ -11,7 +11,7 @@
       "auth" "sigv4"
       "domain" (include "hearth.url" .)
       "names" (list (printf "%s.svc.%s" $service .Values.clusterDomain) (printf "%s.svc" $service) $service (include "hearth.fullname" .))
-      "trusted_proxies" .Values.trustedProxies
+      "trusted_proxies" (.Values.trustedProxies | default list)
       "plain_http" .Values.plainHttp
       "shutdown_timeout" (printf "%ds" (int $values.shutdownSeconds))
       "tls" (include "hearth.tls" $role | fromJson)
@@ -39,7 +39,7 @@
 {{- $endpoint := dict "url" $server.url "region" ($server.region | default "") }}
 {{- with $server.existingSecret }}
 {{- $_ := set $keys $service . }}
-{{- if dig "endpoints" $service "access_key_id" "" $values.options }}
+{{- if dig "endpoints" $service "access_key_id" "" ($values.options | default dict) }}
 {{- fail (printf "externalStorage.%s.existingSecret and gateway.options.endpoints.%s both have a key: remove one" $service $service) }}
 {{- end }}
 {{- end }}
@@ -53,7 +53,7 @@
 {{- end }}
 {{- end }}
 {{- $_ := set $role "keys" $keys }}
-{{- $_ := set $role "options" (mergeOverwrite $options (deepCopy $values.options)) }}
+{{- $_ := set $role "options" (mergeOverwrite $options ($values.options | default dict | deepCopy)) }}
 {{- $grace := div (add 999 (include "hearth.milliseconds" ($role.options.drain_grace | default "5s"))) 1000 }}
 {{- $_ := set $role "head" "node_id = @NODE_ID@\nadvertise = \"@POD_IP@:9100\"" }}
 {{- $_ := merge $role (dict "grace" $grace "cas" $cas "clientTls" $clientTls) }}
@@ -65,7 +65,7 @@ kind: Service
 metadata:
   name: {{ include "hearth.fullname" . }}
   labels:
-    {{- merge (include "hearth.roleLabels" $role | fromYaml) $values.service.labels | toYaml | nindent 4 }}
+    {{- merge (include "hearth.roleLabels" $role | fromYaml) ($values.service.labels | default dict) | toYaml | nindent 4 }}
   {{- with $values.service.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}

@@ -44,7 +44,7 @@
 {{- $_ := set $options.objects "ca" "/etc/hearth/objects-ca/ca.crt" }}
 {{- end }}
 {{- end }}
-{{- $_ := set $role "options" (mergeOverwrite $options (deepCopy $values.options)) }}
+{{- $_ := set $role "options" (mergeOverwrite $options ($values.options | default dict | deepCopy)) }}
 {{- $_ := set $role "files" $files }}
 {{- $_ := set $role "head" "node_id = @NODE_ID@" }}
 {{- $_ := set $role "config" (include "hearth.config" $role) }}

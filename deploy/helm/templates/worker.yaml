@@ -1,7 +1,7 @@
 {{- $values := .Values.worker }}
 {{- $role := dict "root" . "role" "worker" "values" $values "base" 101 "portName" "grpc" "port" 9120 }}
 {{- if not .Values.tls.enabled }}
-{{- $network := $values.options.network | default dict }}
+{{- $network := ($values.options).network | default dict }}
 {{- if not (or (eq ($network.mode | default "auto") "isolated") $network.deny) }}
 {{- fail "tls.enabled: false lets whoever reaches a controller act as a node, and functions reach it: set worker.options.network.mode to isolated, or worker.options.network.deny to the networks of pods and services" }}
 {{- end }}
@@ -17,18 +17,27 @@
       "lease" .Values.workerLease
       "memory_mib" $values.memoryMib
       "drain_timeout" (printf "%ds" (int $values.drainSeconds))
-      "labels" $values.labels
+      "labels" ($values.labels | default dict)
       "delegated_cgroup" true
       "network" (dict "cluster_domain" .Values.clusterDomain)
       "sandbox" (.Values.sandbox | default "native")
       "tls" (include "hearth.tls" $role | fromJson)
       "telemetry" (include "hearth.telemetry" . | fromJson) }}
-{{- $_ := set $role "options" (mergeOverwrite $options (deepCopy $values.options)) }}
+{{- $_ := set $role "options" (mergeOverwrite $options ($values.options | default dict | deepCopy)) }}
 {{- /* Traffic of functions comes from their worker's pod, so NetworkPolicies cannot stop it. Workers reject the address of the
      Kubernetes API, and these ports of any host: those of the API server, etcd and kubelets, and the internal ones of Hearth. */}}
 {{- $deny := append (dig "network" "deny" list $role.options) "@KUBERNETES_API@" }}
 {{- range list 6443 2379 2380 10250 10255 7400 7480 7600 7608 7632 7680 9101 9120 9121 }}
 {{- $deny = append $deny (printf "0.0.0.0/0:%d" .) }}
+{{- end }}
+{{- if $values.lookupApiServers }}
+{{- $servers := lookup "discovery.k8s.io/v1" "EndpointSlice" "default" "kubernetes" | default dict }}
+{{- /* Functions have no IPv6. */}}
+{{- range $server := ternary $servers.endpoints list (eq (get $servers "addressType") "IPv4") }}
+{{- range $servers.ports }}
+{{- $deny = append $deny (printf "%s/32:%d" (first $server.addresses) (int .port)) }}
+{{- end }}
+{{- end }}
 {{- end }}
 {{- $_ := set $role.options.network "deny" $deny }}
 {{- $_ := set $role "head" (printf "node_id = @NODE_ID@\nadvertise = \"@POD_NAME@.%s:9120\"" (include "hearth.roleDomain" $role)) }}

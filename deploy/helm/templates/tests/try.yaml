@@ -6,7 +6,7 @@ kind: Pod
 metadata:
   name: {{ include "hearth.fullname" . }}-test
   labels:
-    {{- merge (include "hearth.helperLabels" (dict "root" . "role" "test") | fromYaml) .Values.commonLabels | toYaml | nindent 4 }}
+    {{- merge (include "hearth.helperLabels" (dict "root" . "role" "test") | fromYaml) (.Values.commonLabels | default dict) | toYaml | nindent 4 }}
   annotations:
     helm.sh/hook: test
     # The pod stays until the next test, so that its log can be read.
