@@ -136,13 +136,13 @@ class Release(Namespace):
         """Runs `helm test` and returns its output with the log of the pod."""
         return self.helm("test", "hearth", "--logs", "--timeout=5m").stdout
 
-    def operate(self, command):
+    def operate(self, command, pod="hearth-controller-0"):
         """Runs a command of `hearth` as an operator, in the pod of a controller. Returns its output."""
-        return self.kubectl("exec", "hearth-controller-0", "--", "hearth", *command.split()).stdout
+        return self.kubectl("exec", pod, "--", "hearth", *command.split()).stdout
 
-    def nodes(self, role):
+    def nodes(self, role, **options):
         """Returns the nodes of a role that `hearth nodes` lists."""
-        return [node for node in json.loads(self.operate("nodes --json"))["nodes"] if node["role"] == role]
+        return [node for node in json.loads(self.operate("nodes --json", **options))["nodes"] if node["role"] == role]
 
     def pods(self, role):
         return self.get("pods", "-l", f"app.kubernetes.io/component={role}")["items"]

@@ -116,16 +116,23 @@ def test_a_primary_that_is_stopped_does_not_wait_for_its_lease(release):
         assert writes.check() < 18
 
 
+@pytest.fixture
+def hard_anti_affinity(release):
+    """Upgrades and restarts may have put two pods of a role on one node."""
+    roles = ("controller", "gateway", "storage", "postgres")
+    release.set(*(f"{role}.antiAffinity=hard" for role in roles))
+    yield
+    release.set(*(f"{role}.antiAffinity=soft" for role in roles))
+
+
 @pytest.mark.skipif(
     not (os.environ.get("NODE_OFF") and os.environ.get("NODE_ON")), reason="NODE_OFF and NODE_ON are not set"
 )
-def test_no_write_is_lost_with_the_node_of_the_primary(release):
-    # Upgrades and restarts may have put two pods of a role on one node.
-    roles = ("controller", "gateway", "storage", "postgres")
-    release.set(*(f"{role}.antiAffinity=hard" for role in roles))
+def test_no_write_is_lost_with_the_node_of_the_primary(release, hard_anti_affinity):
     primary = release.primary()
     node = release.get("pod", primary)["spec"]["nodeName"]
     gateway = next(pod for pod in release.pods("gateway") if pod["spec"]["nodeName"] != node)
+    controller = next(pod for pod in release.pods("controller") if pod["spec"]["nodeName"] != node)
     power = lambda variable: run("sh", "-c", os.environ[variable], env={**os.environ, "NODE": node})
     is_ready = lambda: any(
         (one["type"], one["status"]) == ("Ready", "True") for one in release.get("node", node)["status"]["conditions"]
@@ -140,7 +147,8 @@ def test_no_write_is_lost_with_the_node_of_the_primary(release):
                 writes.wait_for_more()
             assert writes.check() <= PAUSE_MAX
             elsewhere = lambda: [pod for pod in release.pods("gateway") if pod["spec"].get("nodeName") != node]
-            until(lambda: len(elsewhere()) == len(release.nodes("gateway")) == 2, "both gateways run on other nodes")
+            listed = lambda: release.nodes("gateway", pod=controller["metadata"]["name"])
+            until(lambda: len(elsewhere()) == len(listed()) == 2, "both gateways run on other nodes")
         finally:
             power("NODE_ON")
             until(is_ready, "the node is back", timeout=300)
@@ -148,4 +156,3 @@ def test_no_write_is_lost_with_the_node_of_the_primary(release):
     query = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
     standbys = lambda: release.kubectl("exec", release.primary(), "--", "psql", "-Atc", query).stdout
     until(lambda: standbys() == "2\n", "there are three copies again", timeout=600)
-    release.set(*(f"{role}.antiAffinity=soft" for role in roles))
