@@ -30,7 +30,7 @@
 {{- range list 6443 2379 2380 10250 10255 7400 7480 7600 7608 7632 7680 9101 9120 9121 }}
 {{- $deny = append $deny (printf "0.0.0.0/0:%d" .) }}
 {{- end }}
-{{- if $values.lookupApiServers }}
+{{- if ne (toString $values.lookupApiServers) "false" }}
 {{- $servers := lookup "discovery.k8s.io/v1" "EndpointSlice" "default" "kubernetes" | default dict }}
 {{- /* Functions have no IPv6. */}}
 {{- range $server := ternary $servers.endpoints list (eq (get $servers "addressType") "IPv4") }}
