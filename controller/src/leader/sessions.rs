@@ -63,10 +63,6 @@ impl Sessions {
         self.open.get(&worker).is_some_and(|s| s.number == number)
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.open.len()
-    }
-
     /// Whether a restarted worker's new incarnation is already committed, while its session has not
     /// started yet.
     fn is_incarnation_starting(&self, table: &GrantTable) -> bool {
@@ -194,6 +190,7 @@ impl LeaderTerm {
         if self.sessions.open.insert(worker, session).is_some() {
             self.reservations.on_session_ended(worker);
         }
+        self.update_session_gauge();
         let lease_ms = self.deps.options.timing.worker_ttl_ms;
         let restore_id = self
             .deps
@@ -227,6 +224,12 @@ impl LeaderTerm {
         self.reservations.on_session_ended(worker);
         self.sessions.open.remove(&worker);
         self.observed.remove(worker);
+        self.update_session_gauge();
+    }
+
+    fn update_session_gauge(&self) {
+        let count = i64::try_from(self.sessions.open.len()).unwrap_or(i64::MAX);
+        self.deps.metrics.workers.set(count);
     }
 
     /// Sends an order to a worker. If the worker's queue of orders is full, its session is closed
@@ -463,10 +466,6 @@ impl LeaderTerm {
             }
         }
         self.forget_silent_workers(now);
-        self.deps
-            .metrics
-            .workers
-            .set(i64::try_from(self.sessions.len()).unwrap_or(i64::MAX));
         next_ms
     }
 

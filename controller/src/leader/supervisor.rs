@@ -55,6 +55,7 @@ pub(crate) async fn run(
             };
             current.send_replace(None);
             deps.metrics.unbacked_reservations.set(0);
+            deps.metrics.workers.set(0);
             if ended_early {
                 tokio::task::yield_now().await;
                 continue;

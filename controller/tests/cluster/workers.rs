@@ -279,10 +279,15 @@ async fn a_grant_that_has_not_arrived_is_waited_for() {
 /// gateway may be throttled before the worker has had time to reconnect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_holder_that_lost_its_connection_is_waited_for() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_with(1, |options| {
+        options.workers.silent_after = HumanDuration::from_secs(10);
+    })
+    .await;
     let worker = ScriptedWorker::start(&cluster, 11, 1).await;
     create_reserved(&cluster, "f", 1).await;
     request_until_granted(&cluster, &worker, 1).await;
+    let page = cluster.admin_page(1, "/metrics").await;
+    assert!(page.contains("hearth_workers_in_session 1"), "{page}");
     drop(worker);
     until("the end of the session", async || {
         let page = cluster.admin_page(1, "/metrics").await;
@@ -427,8 +432,11 @@ async fn readiness_and_metrics_tell_of_consensus() {
         page.starts_with("HTTP/1.1 200").then_some(())
     })
     .await;
-    let page = cluster.admin_page(1, "/metrics").await;
-    assert!(page.contains("hearth_raft_is_leader 1"), "{page}");
+    until("the leader's gauge", async || {
+        let page = cluster.admin_page(1, "/metrics").await;
+        page.contains("hearth_raft_is_leader 1").then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -110,8 +110,8 @@ def test_metrics_and_health_tell_the_truth(tmp_path):
         # A busy machine may have an election just now.
         leaders = until(lambda: len(now := leading()) == 1 and now, "one controller leads")
         for node in controllers:
-            metrics = found["controller", node["id"]]
-            assert metrics["hearth_raft_term"] >= 1 and metrics["hearth_raft_applied_index"] >= 1
+            for name in ("hearth_raft_term", "hearth_raft_applied_index"):
+                until(lambda node=node, name=name: metric(node, name) >= 1, name)
         for node in cluster.info["nodes"]:
             assert page(cluster, node, "/healthz")[0] == 200
             until(lambda node=node: page(cluster, node, "/readyz")[0] == 200, "ready")
@@ -326,3 +326,14 @@ def test_a_runtime_installed_later_is_noticed(tmp_path):
         )
         active(client, "f")
         assert invoke(client, "f", 3)[1] == 3
+
+
+def test_a_former_leader_counts_no_workers(tmp_path):
+    """The alert for a lost worker takes the largest count of all controllers."""
+    with Cluster(tmp_path, controllers=3, workers=1, gateways=1) as cluster:
+        controllers = cluster.nodes("controller")
+        counting = lambda nodes: [node for node in nodes if metric(node, "hearth_workers_in_session")]
+        former = until(lambda: counting(controllers), "a leader counts the worker")[0]
+        with stopped(former):
+            until(lambda: counting(node for node in controllers if node != former), "a new leader counts the worker")
+        until(lambda: len(counting(controllers)) == 1, "only one controller counts the worker")
