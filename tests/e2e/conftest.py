@@ -1,7 +1,9 @@
 """Fixtures that several test files of different services share."""
 
 import collections
+import datetime
 import shutil
+import time
 
 import pytest
 
@@ -16,6 +18,14 @@ def pytest_collection_modifyitems(config, items):
         counts = collections.Counter(item.path for item in items)
         long = {item.path for item in items if item.get_closest_marker("long")}
         items.sort(key=lambda item: (item.path not in long, -counts[item.path], item.path))
+
+
+@pytest.fixture
+def same_month():
+    """Waits for the next month if it could start during the test, because a bill covers one month."""
+    now = datetime.datetime.now(datetime.UTC)
+    if (now + datetime.timedelta(minutes=5)).month != now.month:
+        time.sleep(86_400 - now.timestamp() % 86_400)
 
 
 @pytest.fixture(scope="module")

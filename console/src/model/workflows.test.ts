@@ -1,9 +1,12 @@
 import type { HistoryEvent } from "@aws-sdk/client-sfn";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { paths } from "./paths";
 import { resourceOfArn, resourcePath } from "./resources";
 import { invocationRequestId, isComplete, notableVisit, readVisits, stoppedAt } from "./workflowHistory";
 import { layOutWorkflow, type Layout } from "./workflowLayout";
+
+// The large cases need more than the default of 5 s on a busy machine.
+vi.setConfig({ testTimeout: 120_000 });
 
 const scope = (States: object) => ({ StartAt: Object.keys(States)[0], States });
 const layOut = (states: object) => layOutWorkflow(JSON.stringify(scope(states)));

@@ -12,6 +12,8 @@ import pytest
 
 from support.harness import HEARTH, Cluster, Threads, create, invoke, log_messages, run_hearth, until
 
+pytestmark = pytest.mark.usefixtures("same_month")
+
 APP = "import time\ndef handler(event, context):\n    time.sleep(event['ms'] / 1000)\n"
 
 

@@ -61,6 +61,7 @@ def test_an_empty_cluster_says_how_to_start(visitor, audit):
     assert not findings, "\n".join(findings)
 
 
+@pytest.mark.usefixtures("same_month")
 def test_each_screen_shows_the_application(visitor, audit, cluster, tmp_path):
     screens = console_scene.build(cluster, tmp_path)
     visitor.sign_in()

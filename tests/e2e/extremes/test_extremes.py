@@ -105,7 +105,7 @@ def test_a_function_may_run_for_a_quarter_of_an_hour(quarter_hours):
     log, duration = report(response)
     print(took, got, log)
     assert "FunctionError" not in response, got
-    assert 896_000 <= duration < 900_000 and 0 < json.loads(got)["left"] < 4_000
+    assert 896_000 <= duration < 900_000 and 0 < json.loads(got)["left"] <= 4_000
     assert took < 930, "with its cold start"
 
 

@@ -411,6 +411,7 @@ def test_an_activity_has_one_worker_for_each_task(flows, name):
     assert refused(flows.api.send_task_success, taskToken=work["taskToken"], output="1").code == "TaskTimedOut"
 
 
+@pytest.mark.usefixtures("same_month")
 def test_logs_metrics_traces_and_the_bill_cover_an_execution(cluster, flows, function, name):
     logs = cluster.client(service="logs")
     logs.create_log_group(logGroupName=name)
