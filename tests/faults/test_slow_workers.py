@@ -8,7 +8,7 @@ import time
 import botocore.exceptions
 import pytest
 
-from support.harness import Cluster, Threads, create, invoke, until
+from support.harness import Cluster, Threads, create, hearth, invoke, until
 from support.metrics import metric
 
 APP = "import time\n\ndef handler(event, context):\n    time.sleep(0.01)\n    return ['ok', event]\n"
@@ -151,3 +151,20 @@ def test_a_starved_worker_loses_traffic_and_gets_it_back(pair):
     finally:
         enough.set()
         os.kill(starved["pid"], signal.SIGCONT)
+
+
+def test_a_slow_worker_is_not_ejected_while_the_other_drains(tmp_path):
+    with Cluster(tmp_path, controllers=1, workers=2, gateways=1) as cluster:
+        create(cluster.client(), "load", {"app.py": APP}, Timeout=10)
+        (slow, draining), (gateway,) = cluster.nodes("worker"), cluster.nodes("gateway")
+        hearth(cluster, "drain", draining["id"], "--wait")
+        with Load(cluster, "load") as load:
+            for _ in range(5):
+                load.more(20)
+                os.kill(slow["pid"], signal.SIGSTOP)
+                try:
+                    time.sleep(0.4)
+                    assert metric(gateway, "hearth_gateway_workers_ejected") == 0
+                finally:
+                    os.kill(slow["pid"], signal.SIGCONT)
+        assert not [done for done in load.done if done[2]]
