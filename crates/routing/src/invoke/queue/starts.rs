@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use hearth_core::ids::{MonotonicMs, NodeId};
+use hearth_core::worker_health::WorkerHealth;
 
 use super::super::worker::Worker;
 use super::{PermitRequest, QueuePlan, START_REQUEST_TTL_MS, StartRejection, State, WorkerRow};
@@ -147,7 +148,10 @@ impl State {
     /// Whether the worker may be asked for a sandbox now. Its first report may show warm ones.
     fn may_ask(&self, row: &WorkerRow, now: MonotonicMs) -> bool {
         let tables = &row.worker.tables;
+        // A probed worker gets one invocation at a time, so more sandboxes would stay idle too.
+        let has_enough = tables.health() == WorkerHealth::Probing && row.idle() > 0;
         tables.is_reported()
+            && !has_enough
             && tables.accepts_work()
             && row.may_start(now)
             && self.settings.allow(&row.worker)

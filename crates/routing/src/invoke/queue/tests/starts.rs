@@ -167,6 +167,21 @@ fn sandboxes_that_are_of_no_use_leave_room_for_one_that_is() {
 }
 
 #[test]
+fn a_probed_worker_with_an_idle_sandbox_starts_no_more() {
+    let (queue, a, b) = (queue(), worker(1, 9, 8_192), worker(2, 9, 1_024));
+    a.tables.set_health(WorkerHealth::Probing);
+    a.tables.on_sent();
+    queue.on_report(&a, free(1, 0), [0, 0], NOW);
+    let _waiting = wait(&queue);
+    let starts = |workers: &[_]| -> Vec<_> {
+        let plan = queue.plan(workers, workers, NOW).unwrap();
+        plan.starts.iter().map(|(w, n)| (w.id.0, *n)).collect()
+    };
+    assert!(starts(&[Arc::clone(&a)]).is_empty());
+    assert_eq!(starts(&[a, b]), [(2, 1)]);
+}
+
+#[test]
 fn starts_go_to_another_worker_while_a_disk_stalls() {
     let (queue, a, b) = (queue(), worker(1, 9, 8_192), worker(2, 9, 1_024));
     let workers = [Arc::clone(&a), Arc::clone(&b)];
