@@ -244,7 +244,7 @@ pub async fn start(mut options: Options, node_env: NodeEnv) -> Result<Gateway, S
     let (limit, grace) = (options.shutdown_timeout.0, options.drain_grace.0);
     let drain = routing.drain;
     let (serving, served) = (CancellationToken::new(), CancellationToken::new());
-    let worked = app.lambda.events.run(&serving, &shutdown);
+    let worked = app.lambda.events.run(&serving, limit, &shutdown);
     let ending = services::flush_usage(Arc::clone(&app));
     let handing_over = services::hand_over_jobs(Arc::clone(&app), serving.clone());
     let server = http::server::run(app, grpc, ports.listeners, serving.clone());

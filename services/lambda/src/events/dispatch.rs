@@ -52,8 +52,6 @@ const ROOM_MADE_MS: u64 = 10_000;
 const OVER_SHARE_MS: u64 = 1_000;
 /// The maximum number of settlements that wait to be sent.
 const SETTLEMENTS: usize = 1_024;
-/// How long running attempts get to finish when the gateway shuts down.
-const LAST: Duration = Duration::from_secs(4);
 /// The additional time at shutdown for releasing the leases of events that are still running, so
 /// that other gateways can lease them.
 const GIVING_BACK: Duration = Duration::from_millis(500);
@@ -168,7 +166,11 @@ async fn run_slot(
 
 /// Dispatches events until `stop`. Each group of the log has its own dispatcher, and all share the
 /// capacity.
-pub(crate) async fn run(events: Arc<EventRunner>, stop: CancellationToken) {
+pub(crate) async fn run(
+    events: Arc<EventRunner>,
+    stop: CancellationToken,
+    shutdown_timeout: Duration,
+) {
     let capacity = Arc::new(DispatchCapacity::new(events.options.max_in_flight));
     let run_slots = Arc::new(RunSlots::default());
     let groups = loop {
@@ -190,6 +192,7 @@ pub(crate) async fn run(events: Arc<EventRunner>, stop: CancellationToken) {
             running,
             capacity,
             run_slots,
+            shutdown_timeout,
         };
         dispatcher.run(stop.clone())
     });
@@ -203,6 +206,7 @@ struct Dispatcher {
     running: Arc<ActiveLeases>,
     capacity: Arc<DispatchCapacity>,
     run_slots: Arc<RunSlots>,
+    shutdown_timeout: Duration,
 }
 
 impl Dispatcher {
@@ -210,10 +214,15 @@ impl Dispatcher {
         let (log, running) = (&self.log, &self.running);
         let (settlements, queue) = mpsc::channel(SETTLEMENTS);
         let settling = settle::run(Arc::clone(log), Arc::clone(running), queue, stop.clone());
-        // Leases are not renewed after `stop`: the last attempts finish before their leases expire.
+        // Attempts may run long after `stop`, so their leases are renewed until the last has ended.
+        let ended = CancellationToken::new();
         let clock = self.events.functions.node_env.clock.clone();
-        let renewing = settle::renew(Arc::clone(log), Arc::clone(running), clock, stop.clone());
-        tokio::join!(settling, renewing, self.poll(settlements, stop));
+        let renewing = settle::renew(Arc::clone(log), Arc::clone(running), clock, ended.clone());
+        let polling = async {
+            self.poll(settlements, stop).await;
+            ended.cancel();
+        };
+        tokio::join!(settling, renewing, polling);
     }
 
     async fn poll(&self, settlements: mpsc::Sender<MessageChange>, stop: CancellationToken) {
@@ -235,7 +244,7 @@ impl Dispatcher {
                 attempts.spawn(attempt);
             }
         }
-        if !finish_within(&mut attempts, LAST).await {
+        if !finish_within(&mut attempts, self.shutdown_timeout).await {
             let left = attempts.len();
             debug!(
                 left,

@@ -285,17 +285,18 @@ impl EventRunner {
         sources::broker(self, account, mapping).map(drop)
     }
 
-    /// Starts running functions until `serving` is cancelled. The returned token is cancelled when
-    /// the last run has finished.
+    /// Starts running functions until `serving` is cancelled. Running events and batches then get
+    /// `shutdown_timeout` to finish. The returned token is cancelled when the last has finished.
     pub fn run(
         self: &Arc<Self>,
         serving: &CancellationToken,
+        shutdown_timeout: Duration,
         shutdown: &Shutdown,
     ) -> CancellationToken {
         let worked = CancellationToken::new();
         let of_events = Arc::new(worked.clone().drop_guard());
         let of_sources = Arc::clone(&of_events);
-        let dispatching = dispatch::run(Arc::clone(self), serving.clone());
+        let dispatching = dispatch::run(Arc::clone(self), serving.clone(), shutdown_timeout);
         let (catalog, until) = (Arc::clone(&self.functions.catalog), serving.clone());
         shutdown.spawn("events", async move {
             let _worked = of_events;
@@ -306,7 +307,7 @@ impl EventRunner {
                 .await;
             dispatching.await;
         });
-        let reading = sources::run(Arc::clone(self), serving.clone());
+        let reading = sources::run(Arc::clone(self), serving.clone(), shutdown_timeout);
         shutdown.spawn("event sources", async move {
             let _worked = of_sources;
             reading.await;

@@ -59,9 +59,6 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout for a controller's response. It is short enough to leave time for trying the next
 /// controller.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time for running batches to finish when the gateway shuts down. Messages that are not
-/// processed by then are received again.
-const LAST: Duration = Duration::from_secs(4);
 
 /// The part of a mapping or pipe that its reader depends on. Other fields are omitted, so that
 /// changing them does not restart the reader.
@@ -170,7 +167,11 @@ pub(crate) fn broker(
 }
 
 /// Reads event sources until `stop`. A draining gateway reads nothing.
-pub(crate) async fn run(events: Arc<EventRunner>, stop: CancellationToken) {
+pub(crate) async fn run(
+    events: Arc<EventRunner>,
+    stop: CancellationToken,
+    shutdown_timeout: Duration,
+) {
     let sources = [Service::Sqs, Service::DynamoDb, Service::Kinesis];
     if !sources.iter().any(|source| events.services.has(*source)) {
         // A gateway that can read no sources asks for no mappings.
@@ -202,7 +203,7 @@ pub(crate) async fn run(events: Arc<EventRunner>, stop: CancellationToken) {
     // immediately.
     let ending = async { tokio::join!(request_assignment(&events, true), last) };
     // Harmless: readers that are too slow are stopped below, and their batches are read again.
-    let _ = tokio::time::timeout(LAST, ending).await;
+    let _ = tokio::time::timeout(shutdown_timeout, ending).await;
     readers.tasks.shutdown().await;
 }
 
