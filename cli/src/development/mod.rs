@@ -237,7 +237,7 @@ pub(crate) async fn dev(args: DevArgs) -> anyhow::Result<()> {
         );
     }
     println!(
-        "The function's output: aws logs tail --follow /aws/lambda/{}",
+        "The function's output, with AWS CLI 2: aws logs tail --follow /aws/lambda/{}",
         claimed.function.name
     );
     let copying = || format!("copying {}", source.display());

@@ -29,7 +29,7 @@ pub(super) async fn check(
             if context.is_none() {
                 report.ok(
                     "cluster",
-                    "none yet: see `hearth init`, `hearth join` and `hearth up`",
+                    "none found: create one with `hearth init`, `hearth join` or `hearth up`, or name its --data-dir",
                 );
             } else {
                 report.warn(
@@ -45,7 +45,20 @@ pub(super) async fn check(
         probe::controllers_of(machine).await
     } else {
         let net = operator::net(at)?;
-        Ok(probe::controllers(&net, &known).await)
+        let controllers = probe::controllers(&net, &known).await;
+        let is_from_up = context.is_none() && at.controller.is_none();
+        if is_from_up
+            && controllers.iter().all(|one| one.report.is_err())
+            && let Some(Err(error)) = controllers.first().map(|one| &one.report)
+        {
+            let fix = format!(
+                "if the cluster is stopped, run `hearth up --data-dir {}`",
+                at.up_dir().display()
+            );
+            report.fail("quorum", format!("no controller responds: {error}"), fix);
+            return Ok(None);
+        }
+        Ok(controllers)
     };
     let summary = match members::find(at).await {
         Ok((_, channel)) => match nodes::summary(channel).await {

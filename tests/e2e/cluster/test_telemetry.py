@@ -13,7 +13,7 @@ import urllib.request
 import pytest
 
 from support import traces
-from support.harness import ROLE, RUNTIMES, Cluster, active, create, invoke, until, zipped
+from support.harness import ROLE, RUNTIMES, Cluster, active, create, hearth, invoke, until, zipped
 from support.metrics import metric
 from support.urls import ask
 
@@ -337,3 +337,11 @@ def test_a_former_leader_counts_no_workers(tmp_path):
         with stopped(former):
             until(lambda: counting(node for node in controllers if node != former), "a new leader counts the worker")
         until(lambda: len(counting(controllers)) == 1, "only one controller counts the worker")
+
+
+def test_doctor_says_how_to_start_a_stopped_cluster(tmp_path):
+    with Cluster(tmp_path) as cluster:
+        assert "1 of 1 controllers respond" in hearth(cluster, "doctor", check=False).stdout
+    result = hearth(cluster, "doctor", check=False)
+    assert result.returncode == 1 and f"hearth up --data-dir {cluster.data}" in result.stdout, result
+    assert "hearth leave" not in result.stdout

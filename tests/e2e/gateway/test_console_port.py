@@ -222,3 +222,12 @@ def test_top_redraws_a_terminal_and_restores_it(cluster):
         top.kill()
         os.close(ours)
         os.close(theirs)
+
+
+def test_why_explains_a_role_that_does_not_exist(cluster):
+    code = "import boto3\ndef handler(event, context):\n    boto3.client('sts').get_caller_identity()\n"
+    role = f"arn:aws:iam::{ACCOUNT}:role/missing"
+    create(cluster.client(), "roleless", {"app.py": code}, role=role, MemorySize=1024, Timeout=60)
+    request_id = fail(cluster, "roleless")
+    text = until(lambda: hearth(cluster, "why", request_id).stdout, "the invocation's record")
+    assert "only if its role exists" in " ".join(text.split())

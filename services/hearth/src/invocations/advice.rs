@@ -46,12 +46,32 @@ pub(super) fn advise(record: &InvocationRecord, calls: &[CallRecord]) -> Vec<Adv
         let kind = format!("{:?}", record.outcome);
         all.extend(failure(record).map(|text| advice(&kind, "Error", text)));
     }
+    all.extend(missing_credentials(record));
     all.extend(cpu_throttle(record));
     all.extend(limits(record));
     all.extend(waits(record));
     all.extend(handler_time(record, calls));
     all.extend(later_steps(record));
     all
+}
+
+/// The errors of AWS's SDKs that find no credentials: Python, JavaScript 3 and 2, Java 2 and 1, Ruby, Go.
+const CREDENTIAL_ERRORS: [&str; 7] = [
+    "Unable to locate credentials",
+    "Could not load credentials",
+    "Missing credentials in config",
+    "Unable to load credentials",
+    "Unable to load AWS credentials",
+    "without credentials set",
+    "no EC2 IMDS role found",
+];
+
+fn missing_credentials(record: &InvocationRecord) -> Option<Advice> {
+    let message = &record.error.as_ref()?.message;
+    let text = "The SDK found no credentials. A function gets them only if its role exists in IAM \
+                and trusts lambda.amazonaws.com.";
+    let is_missing = CREDENTIAL_ERRORS.iter().any(|part| message.contains(part));
+    is_missing.then(|| advice("MissingCredentials", "Error", text.to_owned()))
 }
 
 /// Names the steps after the invocation that can fail, because its record does not show them.
