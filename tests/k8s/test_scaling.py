@@ -86,8 +86,9 @@ def test_the_drain_of_a_node_fails_no_invocation(release):
         load = Load(release)
         with subprocess.Popen(drain, stdout=subprocess.DEVNULL) as draining:
             try:
-                on_node = lambda: release.get("pods", f"--field-selector=spec.nodeName={node}")["items"]
-                names = lambda: {pod["metadata"]["name"] for pod in on_node()} - {"load", "hearth-test"}
+                selector = f"--field-selector=spec.nodeName={node},status.phase=Running"
+                on_node = lambda: release.get("pods", selector)["items"]
+                names = lambda: {pod["metadata"]["name"] for pod in on_node()} - {"load"}
                 until(lambda: names() <= {workers[node], gateways[node]}, "all other pods have left the node", 600)
                 assert not is_evictable(release, other_worker)
                 for moved in (

@@ -36,10 +36,11 @@ volumeMounts:
   - {name: restore, mountPath: /etc/hearth/restore, readOnly: true}
 {{- end -}}
 
-{{/* The rollout of a Deployment, from the values of its role. With hard anti-affinity, there may be no node for one more pod. */}}
+{{/* The rollout of a Deployment, from the values of its role. There may be no node for one more pod, also because of the
+   anti-affinity of the old pods, which the values do not show. So one of several pods may stop first, as in a drain. */}}
 {{- define "hearth.strategy" -}}
 strategy:
-  rollingUpdate: {maxSurge: 1, maxUnavailable: {{ ternary 1 0 (eq .antiAffinity "hard") }}}
+  rollingUpdate: {maxSurge: 1, maxUnavailable: {{ ternary 1 0 (or (gt (int .replicas) 1) (eq .antiAffinity "hard")) }}}
 {{- end -}}
 
 {{/* What pods of all roles have alike, from (dict "root" $ "role" .. "values" ..). */}}
