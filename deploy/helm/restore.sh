@@ -140,11 +140,11 @@ restore_storage() {
   pod=$(kube get pod --selector "$(of_roles storage)" -o 'jsonpath={.items[0].metadata.name}')
   await "$pod" storage
   upload "$pod"
+  set_key storage-progress '"begun"'
   advice="Your database must have no data: run ALTER SCHEMA hearth RENAME TO lost_$(date -u +%Y%m%d_%H%M%S) there"
   if [ -n "$has_postgres" ]; then
     advice="The old data is in the schema $old"
     primary=$(kube get pod --selector "patroni-cluster=$name-postgres,role=primary" -o name)
-    set_key storage-progress '"begun"'
     kube exec -i "${primary:?PostgreSQL has no primary}" -- psql --quiet --set ON_ERROR_STOP=1 hearth <<END
 SELECT CASE WHEN to_regnamespace('$old') IS NULL THEN 'ALTER SCHEMA hearth RENAME TO $old' ELSE 'DROP SCHEMA hearth CASCADE' END
   WHERE to_regnamespace('hearth') IS NOT NULL \gexec
@@ -192,7 +192,8 @@ has_state=$(kube get "$state" --ignore-not-found -o name)
 old=$(kube get "$state" --ignore-not-found -o 'jsonpath={.data.old}')
 storage_progress=$(kube get "$state" --ignore-not-found -o 'jsonpath={.data.storage-progress}')
 [ -z "$keeps_storage" ] || [ -z "$storage_progress" ] ||
-  fail "an earlier run has begun to replace the storage, whose old data is in the schema $old. Run this without --keep-storage"
+  fail "an earlier run has begun to replace the storage. Run this without --keep-storage. Or give the old schema the name hearth again," \
+    "and run first: kubectl -n $namespace patch $state -p '{\"data\": {\"storage-progress\": null}}'"
 [ -n "$has_storage" ] || keeps_storage=yes
 
 trap on_exit EXIT
