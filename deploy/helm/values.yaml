@@ -101,7 +101,7 @@ worker:
     maxReplicas: 10           # up to 100
     metrics:                  # of the HorizontalPodAutoscaler. The use of a pod includes its sandboxes
       - {type: Resource, resource: {name: cpu, target: {type: AverageValue, averageValue: "1"}}}
-      - {type: Resource, resource: {name: memory, target: {type: Utilization, averageUtilization: 70}}}
+      - {type: Resource, resource: {name: memory, target: {type: Utilization, averageUtilization: 40}}}  # a full worker uses about half of its request
     behavior:                 # a removed worker takes its warm sandboxes with it
       scaleDown:
         stabilizationWindowSeconds: 600
