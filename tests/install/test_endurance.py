@@ -5,6 +5,7 @@ import datetime
 import itertools
 import json
 import os
+import secrets
 import statistics
 import threading
 import time
@@ -38,8 +39,8 @@ code_cache = "1MiB"
 memory_mib = 4096
 """
 ECHO = "def handler(event, context):\n    print(str(event)[:200])\n    return 'done'\n"
-# With this size, the write buffers of the message log are flushed many times in a run.
-MESSAGE = json.dumps({"data": "x" * 16_000})
+# The message log keeps 128 MiB of commands, and its journals as much again. Random messages of 200 kB fill both in the run's first third.
+MESSAGE = json.dumps({"data": secrets.token_urlsafe(150_000)})
 WRITER = """
 import boto3
 s3, db = boto3.client("s3"), boto3.client("dynamodb")
