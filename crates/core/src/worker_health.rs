@@ -21,6 +21,8 @@
 //! ([`HeartbeatInterval`]). A thousand workers with ten heartbeats a second each would keep a core
 //! busy with nothing else.
 
+use std::cmp::Reverse;
+
 use crate::Backoff;
 use crate::ids::{MonotonicMs, NodeId};
 
@@ -295,13 +297,25 @@ pub struct HealthSample {
     pub lag_ms: u64,
     /// See [`ResponseStats::recent_delay_ms`].
     pub recent_delay_ms: Option<u64>,
+    /// Whether the worker is finishing its work and accepts no more.
+    pub is_draining: bool,
 }
 
-/// Updates the health of all workers that are connected to a gateway. At most half of them are
-/// ejected, those with the largest lag. So a problem of the gateway itself or of the whole network
-/// ejects no worker for long, and a gateway's only worker always gets invocations.
+/// Updates the health of all workers that are connected to a gateway, and reorders `cases`.
+///
+/// Draining workers cannot replace an ejected one, so they are compared only with each other. Of
+/// each kind, at most half are ejected, those with the largest lag. So a problem of the gateway
+/// itself or of the whole network ejects no worker for long, and the only worker that accepts work
+/// always gets invocations.
 pub fn evaluate_health(cases: &mut [HealthSample], now: MonotonicMs) {
-    cases.sort_by_key(|case| (std::cmp::Reverse(case.lag_ms), case.worker));
+    cases.sort_by_key(|case| (case.is_draining, Reverse(case.lag_ms), case.worker));
+    for peers in cases.chunk_by_mut(|a, b| a.is_draining == b.is_draining) {
+        evaluate_peers(peers, now);
+    }
+}
+
+/// Compares workers that can replace each other. `cases` are sorted by lag, the largest first.
+fn evaluate_peers(cases: &mut [HealthSample], now: MonotonicMs) {
     let lags: Vec<u64> = cases.iter().map(|case| case.lag_ms).collect();
     let excused_ms = excused_ms(cases);
     let mut spared = cases.len() / 2;
@@ -417,13 +431,13 @@ mod tests {
                 record: HealthRecord::default(),
                 lag_ms: *lag_ms,
                 recent_delay_ms: None,
+                is_draining: false,
             })
             .collect()
     }
 
     /// Returns the ids of the ejected workers after one evaluation.
-    fn ejected(lags: &[u64]) -> Vec<u64> {
-        let mut cases = cases(lags);
+    fn ejected(mut cases: Vec<HealthSample>) -> Vec<u64> {
         evaluate_health(&mut cases, MonotonicMs(0));
         let mut ids: Vec<u64> = cases
             .iter()
@@ -452,8 +466,22 @@ mod tests {
             ("noise is not lag", &[0, 49], &[]),
         ];
         for (name, lags, expected) in table {
-            assert_eq!(ejected(lags), expected, "{name}");
+            assert_eq!(ejected(cases(lags)), expected, "{name}");
         }
+    }
+
+    #[test]
+    fn draining_workers_are_compared_only_with_each_other() {
+        let ejected_of = |serving: &[u64], draining: &[u64]| {
+            let mut all = cases(&[serving, draining].concat());
+            for case in &mut all[serving.len()..] {
+                case.is_draining = true;
+            }
+            ejected(all)
+        };
+        assert!(ejected_of(&[400], &[0, 0]).is_empty());
+        assert!(ejected_of(&[80, 100], &[0, 0]).is_empty());
+        assert_eq!(ejected_of(&[0, 400], &[900, 0]), [2, 3]);
     }
 
     #[test]

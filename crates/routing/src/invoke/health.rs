@@ -80,18 +80,16 @@ impl Invoker {
             workers.iter().map(|worker| (worker.id, worker)).collect();
         records.retain(|id, _| by_id.contains_key(id));
         let connected = || workers.iter().filter(|w| w.tables.is_connected());
-        let (mut cases, mut draining): (Vec<_>, Vec<_>) = connected()
+        let mut cases: Vec<HealthSample> = connected()
             .map(|worker| HealthSample {
                 worker: worker.id,
                 record: records.get(&worker.id).copied().unwrap_or_default(),
                 lag_ms: worker.lag_ms(now),
                 recent_delay_ms: worker.response_tracker().recent_delay_ms(now),
+                is_draining: worker.tables.is_draining(),
             })
-            .partition(|case| !by_id[&case.worker].tables.is_draining());
-        // Draining workers cannot replace an ejected one, so they are compared only with each other.
+            .collect();
         evaluate_health(&mut cases, now);
-        evaluate_health(&mut draining, now);
-        cases.append(&mut draining);
         let mut has_changed = false;
         for case in &cases {
             records.insert(case.worker, case.record);
