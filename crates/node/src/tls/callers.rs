@@ -40,9 +40,8 @@ impl PendingHandshakes {
     /// Whether another handshake may start. If not, new connections wait in the kernel's accept
     /// queue.
     pub(super) fn has_capacity(&mut self) -> bool {
-        if self.0.len() >= HANDSHAKES_MAX {
-            self.0.retain(|(_, task)| !task.is_finished());
-        }
+        // A handle keeps the memory of its task.
+        self.0.retain(|(_, task)| !task.is_finished());
         self.0.len() < HANDSHAKES_MAX || eviction_candidate(&self.0).is_some()
     }
 
@@ -145,6 +144,15 @@ mod tests {
         let ended = tasks.join_next().await.unwrap();
         assert!(ended.is_err_and(|error| error.is_cancelled()));
         assert_eq!(handshakes.0.len(), HANDSHAKES_MAX);
+    }
+
+    #[tokio::test]
+    async fn a_finished_handshake_is_not_retained() {
+        let (mut tasks, mut handshakes) = (JoinSet::new(), PendingHandshakes::default());
+        handshakes.begin(ip(1), tasks.spawn(async {}));
+        tasks.join_next().await.unwrap().unwrap();
+        assert!(handshakes.has_capacity());
+        assert!(handshakes.0.is_empty());
     }
 
     #[tokio::test]
