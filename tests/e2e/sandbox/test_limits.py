@@ -168,11 +168,15 @@ def test_memory_is_there_up_to_the_limit_and_not_beyond(client, function, memory
 def test_a_disk_is_full_at_its_size_and_takes_nothing_from_memory(client, function, disk):
     name = function(128, timeout=60, disk=disk)
     assert invoke(client, name, ["use", 40])[1] == 40
-    response, (how, written) = invoke(client, name, ["fill", disk + 100], LogType="Tail")
+    how, written = invoke(client, name, ["fill", disk + 100])[1]
     assert how in ("No space left on device", "full") and disk * 0.93 <= written <= disk, (how, written)
-    # Far more was written than the function has memory; its cache is not the function's.
-    assert used(response) < 90, response["Log"]
     assert invoke(client, name, ["use", 40])[1] == 40
+
+
+def test_the_page_cache_is_not_reported_as_used_memory(client, function):
+    # The file fits in memory. At the limit the kernel would drop pages, which then cannot be subtracted from its peak.
+    response, result = invoke(client, function(1024), ["fill", 200], LogType="Tail")
+    assert result == ["filled", 200] and used(response) < 90, response["Log"]
 
 
 def test_files_without_number_end_with_the_disk(client, function):
