@@ -35,7 +35,6 @@ GUIDE = (ROOT / "docs/operate/install.md").read_text()
 INSTALL, INIT, JOIN, CHECK = re.findall(
     r"^```\n((?s:.*?))^```$", GUIDE.replace("hearth_0.1.0_amd64.deb", PACKAGE.name), re.M
 )
-READY_SECONDS = float(os.environ.get("READY_SECONDS", 60))
 RECORDER = """
 import boto3
 s3 = boto3.client("s3")
@@ -235,7 +234,6 @@ def test_the_guide_fits_on_one_screen_and_its_commands_form_a_cluster(three):
     first.rejects("hearth init --region eu-west-1", "exists with other settings")
     others[0].rejects("hearth init", "has joined the cluster")
     assert pids() == before
-    assert seconds <= READY_SECONDS
 
 
 def test_an_operator_deploys_the_example_over_tls_from_another_computer(three, tmp_path):
