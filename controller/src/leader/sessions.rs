@@ -13,6 +13,7 @@ use hearth_proto::internal::v1 as pb;
 use pb::worker_order::Order;
 use pb::worker_report::Report;
 use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::TrySendError;
 
 use super::term::{LeaderTerm, TaskResult};
 use crate::raft::ProposeError;
@@ -239,9 +240,14 @@ impl LeaderTerm {
             return;
         };
         let order = pb::WorkerOrder { order: Some(order) };
-        if let Err(error) = session.orders.try_send(order) {
-            tracing::warn!(%worker, %error, "a worker does not read its orders");
-            self.end_session(worker);
+        match session.orders.try_send(order) {
+            // The last reports of a closed connection, such as a departure, may still be queued.
+            // `LeaderEvent::Closed` follows them, and ends the session.
+            Ok(()) | Err(TrySendError::Closed(_)) => {}
+            Err(TrySendError::Full(_)) => {
+                tracing::warn!(%worker, "a worker does not read its orders");
+                self.end_session(worker);
+            }
         }
     }
 
@@ -260,6 +266,7 @@ impl LeaderTerm {
             Report::GrantAck(taken) => self.on_grant_taken(worker, &taken),
             Report::ShrinkReply(response) => self.on_shrink_response(worker, &response),
             Report::PrepareReply(prepared) => self.on_prepared(worker, &prepared),
+            Report::Departure(departure) => self.on_departure(worker, &departure),
         }
     }
 
@@ -409,6 +416,15 @@ impl LeaderTerm {
             .consensus
             .read(|m| permits.on_shrink_response(m.state().grants.table(), &response));
         self.push_commits(change);
+    }
+
+    fn on_departure(&mut self, worker: NodeId, departure: &pb::Departure) {
+        let (permits, reports) = (&mut self.permits, pools(&departure.pools));
+        let changes = self
+            .deps
+            .consensus
+            .read(|m| permits.on_departure(m.state().grants.table(), worker, reports));
+        self.push_commits(changes);
     }
 
     fn on_prepared(&mut self, worker: NodeId, prepared: &pb::PrepareReply) {

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use hearth_core::ids::{GrantSequence, Incarnation, MonotonicMs, NodeId, PoolKey};
 use hearth_core::permits::{
-    AcquireResult, Grant, Permit, RenewalReply, ShrinkRequest, ShrinkResponse, WorkerPermits,
+    AcquireResult, Grant, Permit, PoolReport, RenewalReply, ShrinkRequest, ShrinkResponse,
+    WorkerPermits,
 };
 use hearth_node::clock::{Clock, SystemClock};
 use hearth_node::grpc::ClusterChannel;
@@ -170,6 +171,17 @@ fn shrink_response(response: &ShrinkResponse) -> Report {
     })
 }
 
+fn pool_uses(reports: &[(PoolKey, PoolReport)]) -> Vec<pb::PoolUse> {
+    let pools = reports.iter().map(|(pool, report)| pb::PoolUse {
+        pool: Some(pool.into()),
+        ceiling: report.ceiling,
+        in_flight: report.in_flight,
+        sequence: report.sequence.0,
+        admitted: 0,
+    });
+    pools.collect()
+}
+
 struct SessionTask {
     register: pb::RegisterWorker,
     channels: BTreeMap<u64, ClusterChannel>,
@@ -250,28 +262,19 @@ impl SessionTask {
             ..self.heartbeat()
         };
         send(Report::Heartbeat(draining)).await;
-        let given_back = self.known.lock().permits.give_back();
-        for response in &given_back {
-            send(shrink_response(response)).await;
-        }
+        let pools = pool_uses(&self.known.lock().permits.close_all());
+        send(Report::Departure(pb::Departure { pools })).await;
         drop(reports);
         while let Ok(Some(_)) = orders.message().await {}
     }
 
     fn heartbeat(&self) -> pb::Heartbeat {
         let renewal = self.known.lock().permits.renewal(now());
-        let pools = renewal.pools.iter().map(|(pool, report)| pb::PoolUse {
-            pool: Some(pool.into()),
-            ceiling: report.ceiling,
-            in_flight: report.in_flight,
-            sequence: report.sequence.0,
-            admitted: 0,
-        });
         pb::Heartbeat {
             sent_at_ms: renewal.sent_at.0,
             free_memory_mib: 4_096,
             sandboxes: 0,
-            pools: pools.collect(),
+            pools: pool_uses(&renewal.pools),
             draining: false,
             session: renewal.session,
             runtimes: None,

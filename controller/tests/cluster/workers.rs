@@ -369,11 +369,11 @@ async fn a_forgotten_workers_permits_go_to_another() {
 }
 
 /// A worker that stops gracefully releases its permits before its session ends, so the leader need
-/// not wait for its lease to expire.
+/// not wait for its lease to expire. That includes a grant which has not reached the worker.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_permits_of_a_worker_that_leaves_go_to_another_at_once() {
     let cluster = Cluster::start(1).await;
-    let leaving = ScriptedWorker::start(&cluster, 11, 1).await;
+    let first = ScriptedWorker::start(&cluster, 11, 1).await;
     let mut request = create("f");
     if let ControlRequest::CreateFunction { config, .. } = &mut request {
         config.timeout_s = 900;
@@ -381,10 +381,27 @@ async fn the_permits_of_a_worker_that_leaves_go_to_another_at_once() {
     cluster.function(1, &request).await;
     active(&cluster, 1, "f").await;
     cluster.function(1, &reserve("f", Some(1))).await;
-    request_until_granted(&cluster, &leaving, 1).await;
-    leaving.leave().await;
-    let staying = ScriptedWorker::start(&cluster, 12, 1).await;
-    request_until_granted(&cluster, &staying, 1).await;
+    request_until_granted(&cluster, &first, 1).await;
+    first.leave().await;
+
+    let second = ScriptedWorker::start(&cluster, 12, 1).await;
+    second.known().ignored_grants = Some(0);
+    let is_missed = until("a grant that the worker misses", async || {
+        (second.known().ignored_grants > Some(0)).then_some(())
+    });
+    tokio::select! {
+        () = request_until_granted(&cluster, &second, 1) => panic!("the worker ignores grants"),
+        () = is_missed => {}
+    }
+    second.leave().await;
+
+    // Regression test: an order to a closed connection made the leader discard its queued reports.
+    // That needs an order at the right moment, so several workers try.
+    for id in 13..33 {
+        let next = ScriptedWorker::start(&cluster, id, 1).await;
+        request_until_granted(&cluster, &next, 1).await;
+        next.leave().await;
+    }
 }
 
 /// A silent worker's permits are reclaimed too, but only when it can no longer be using them: after

@@ -265,15 +265,15 @@ impl PermitGates {
 
     /// Closes all gates, because this worker is shutting down. Returns the permits that are still
     /// in use. The leader can reclaim the rest.
-    pub(crate) fn close_all(&self) -> Vec<ShrinkResponse> {
+    pub(crate) fn close_all(&self) -> Vec<(PoolKey, PoolReport)> {
         let gates = self.all();
-        let responses = gates.iter().map(|gate| {
+        let reports = gates.iter().map(|gate| {
             let mut rules = gate.rules.lock();
-            let response = rules.give_back(&gate.pool, self.worker);
+            let report = rules.close();
             gate.touch(&rules);
-            response
+            (gate.pool.clone(), report)
         });
-        responses.collect()
+        reports.collect()
     }
 
     /// Returns the lease renewal to send to the leader now.

@@ -213,11 +213,7 @@ impl LeaderSearch {
     }
 
     fn heartbeat(&self, sent: &mut SentLists) -> pb::WorkerReport {
-        // A draining worker keeps its closed gates, because their permits must still be returned
-        // (see `give_back`).
-        if !self.engine.is_draining() {
-            self.engine.gates.forget_closed();
-        }
+        self.engine.gates.forget_closed();
         let renewal = self.engine.gates.renewal();
         let current = self.runtimes();
         let runtimes = (current != sent.runtimes).then(|| {
@@ -295,9 +291,8 @@ impl LeaderSearch {
         let mut is_ending = false;
         loop {
             let order = tokio::select! {
-                // Poll the leader's orders first, for two reasons: a leader whose messages are
-                // waiting here must not count as silent, and all its grants must be applied before
-                // the permits are returned.
+                // Poll the leader's orders first, because a leader whose messages are waiting here
+                // must not count as silent.
                 biased;
                 order = orders.next() => order,
                 () = token.cancelled() => {
@@ -307,8 +302,8 @@ impl LeaderSearch {
                     }
                     return SessionEnd::Left;
                 }
-                // Tell the leader about the stop right away. Otherwise it might grant permits to a
-                // worker that has left, and those would be lost for a long time.
+                // Tell the leader about the stop right away. Otherwise it would keep granting
+                // permits that this worker cannot use.
                 () = self.engine.work.stopping.cancelled(), if !is_ending => {
                     is_ending = true;
                     beat.reset_immediately();
@@ -364,7 +359,8 @@ impl LeaderSearch {
         reports: mpsc::Sender<pb::WorkerReport>,
         sent: &mut SentLists,
     ) {
-        // The leader closes the connection when it has read all reports.
+        // The leader closes the connection when it has read all reports. Its remaining orders must
+        // be discarded: a grant would open a gate whose permits go to other workers.
         let until_closed = async { while let Some(Ok(_)) = orders.next().await {} };
         let leaving = async { tokio::join!(self.return_permits(reports, sent), until_closed) };
         if tokio::time::timeout(SILENCE, leaving).await.is_err() {
@@ -376,11 +372,14 @@ impl LeaderSearch {
     async fn return_permits(&self, reports: mpsc::Sender<pb::WorkerReport>, sent: &mut SentLists) {
         // First send a heartbeat that marks the worker as draining, so that the leader grants it no
         // new permits.
-        let mut last = vec![self.heartbeat(sent)];
-        let responses = self.engine.gates.close_all();
-        last.extend(responses.iter().map(|a| report(shrink_response(a))));
-        for order_message in last {
-            if reports.send(order_message).await.is_err() {
+        let heartbeat = self.heartbeat(sent);
+        let closed = self.engine.gates.close_all();
+        let pools = closed.iter().map(|(k, r)| pool_use(k, r)).collect();
+        for message in [
+            heartbeat,
+            report(Report::Departure(pb::Departure { pools })),
+        ] {
+            if reports.send(message).await.is_err() {
                 return;
             }
         }
@@ -546,10 +545,9 @@ mod tests {
         }
     }
 
-    /// If these permits were not returned, no other worker could get them for as long as an
-    /// invocation may last.
+    /// The leader gives the permits of such a grant to other workers.
     #[tokio::test]
-    async fn permits_that_arrive_just_before_the_end_are_returned_too() {
+    async fn a_grant_that_arrives_after_the_departure_opens_no_gate() {
         let (worker, _, _dir) = lone_worker().await;
         let search = search(&worker);
         let grant = pb::Grant {
@@ -563,27 +561,25 @@ mod tests {
             session: worker.engine.gates.renewal().session,
         };
         let (say, orders) = mpsc::channel(2);
-        for order in [registered(), Order::Grant(grant)] {
-            say.try_send(order_message(order)).unwrap();
-        }
+        say.try_send(order_message(registered())).unwrap();
         let (reports, mut received) = mpsc::channel::<pb::WorkerReport>(REPORTS);
         let leader = async {
-            let mut returned = Vec::new();
+            let mut last = None;
             while let Some(report) = received.recv().await {
-                if let Some(Report::ShrinkReply(response)) = report.report {
-                    returned.push((response.permits, response.base_sequence));
-                }
+                last = report.report;
             }
+            say.try_send(order_message(Order::Grant(grant))).unwrap();
             // The leader closes its order stream when the worker closes its report stream.
             drop(say);
-            returned
+            last
         };
         let token = CancellationToken::new();
         token.cancel();
         let orders = ReceiverStream::new(orders);
         let following = search.follow("leader", orders, reports, SentLists::default(), &token);
-        let (ended, returned) = tokio::join!(following, leader);
+        let (ended, last) = tokio::join!(following, leader);
         assert_eq!(ended, SessionEnd::Left);
-        assert!(returned.contains(&(0, 5)), "{returned:?}");
+        assert!(matches!(last, Some(Report::Departure(_))), "{last:?}");
+        assert!(!worker.engine.gates.holds_grants());
     }
 }

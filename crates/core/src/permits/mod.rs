@@ -19,8 +19,10 @@
 //!
 //! **Lowering asks first.** Only the worker knows its running invocations. It lowers its ceiling at
 //! once and replies with max(n, in flight). Committing that reply succeeds only while the grant it
-//! refers to is still the current one. A heartbeat releases nothing. A worker that shuts down sends
-//! this reply unprompted, once nothing is running on it.
+//! refers to is still the current one. A heartbeat releases nothing.
+//!
+//! **Departure.** A worker that shuts down closes its gates for good, and reports what is still in
+//! flight. That report refers to no grant, so it also frees the grants that the worker never saw.
 //!
 //! **Sessions.** A session is a period in which a worker's renewals are acknowledged without a gap
 //! of TTL_w. The worker numbers its sessions. When a session ends, its number is retired: the

@@ -227,16 +227,14 @@ impl PoolGate {
         })
     }
 
-    /// Closes the gate of a worker that is shutting down. Returns an unsolicited response that the
-    /// leader may commit. The gate stays closed in any session: nothing older than the current
-    /// grant can open it again, and the base of a newer one is no longer current.
-    pub fn give_back(&mut self, pool: &PoolKey, worker: NodeId) -> ShrinkResponse {
+    /// Closes the gate of a worker that is shutting down, and returns its last report. The caller
+    /// must pass no grant to the gate afterwards, because the leader frees those too.
+    pub fn close(&mut self) -> PoolReport {
         self.ceiling = 0;
-        ShrinkResponse {
-            worker,
-            pool: pool.clone(),
-            n: self.in_flight,
-            base: self.sequence,
+        PoolReport {
+            ceiling: 0,
+            in_flight: self.in_flight,
+            sequence: self.sequence,
         }
     }
 
@@ -412,12 +410,11 @@ impl WorkerPermits {
             .unwrap_or_default()
     }
 
-    /// Does the same as [`PoolGate::give_back`] for all pools.
-    pub fn give_back(&mut self) -> Vec<ShrinkResponse> {
-        let worker = self.session.worker;
+    /// Does the same as [`PoolGate::close`] for all pools.
+    pub fn close_all(&mut self) -> Vec<(PoolKey, PoolReport)> {
         let gates = self.gates.iter_mut();
         gates
-            .map(|(pool, gate)| gate.give_back(pool, worker))
+            .map(|(pool, gate)| (pool.clone(), gate.close()))
             .collect()
     }
 
@@ -747,15 +744,14 @@ mod tests {
         let AcquireResult::Permit(permit) = gate.try_acquire(view, ms(1)) else {
             panic!("there are two");
         };
-        let response = gate.give_back(&pool(""), NodeId(1));
-        assert_eq!((response.n, response.base), (1, GrantSequence(10)));
+        assert_eq!(gate.close().in_flight, 1);
         gate.release(permit);
         assert_eq!(gate.try_acquire(view, ms(2)), AcquireResult::NoPermit);
         assert!(
             !gate.on_grant(&grant("", 2, 10, 1), view, ms(2)),
             "repeated"
         );
-        assert_eq!(gate.give_back(&pool(""), NodeId(1)).n, 0);
+        assert_eq!(gate.close().in_flight, 0);
     }
 
     proptest! {

@@ -297,11 +297,12 @@ async fn a_worker_finds_the_leader_and_returns_its_permits_at_the_end() {
     let returned = loop {
         match leader.next_report(Some).await {
             Report::Heartbeat(beat) => is_draining = beat.draining,
-            Report::ShrinkReply(response) => break (response.permits, response.base_sequence),
+            Report::Departure(departure) => break departure.pools,
             _ => {}
         }
     };
-    assert_eq!((is_draining, returned), (true, (0, 5)));
+    let returned = Vec::from_iter(returned.iter().map(|pool| (pool.ceiling, pool.in_flight)));
+    assert_eq!((is_draining, returned), (true, vec![(0, 0)]));
 }
 
 /// A worker that was replaced by another process with the same id must not restart. It would

@@ -7,6 +7,7 @@
 //! events. It executes the returned [`PermitAction`]s. All changes of one tick go into one log
 //! entry.
 
+mod departure;
 mod shrinks;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,6 +55,8 @@ struct WorkerLiveness {
     /// Send time of the renewal with the newest reports, on the worker's clock.
     reported_at: MonotonicMs,
     reports: BTreeMap<PoolKey, PoolReport>,
+    /// The reports with which this incarnation has shut down.
+    final_reports: Option<BTreeMap<PoolKey, PoolReport>>,
 }
 
 /// The leader's volatile state; see the module docs.
@@ -119,6 +122,7 @@ impl LeaderPermits {
             session: None,
             reported_at: MonotonicMs(0),
             reports: BTreeMap::new(),
+            final_reports: None,
         };
         self.workers.insert(worker, liveness);
     }
@@ -497,9 +501,9 @@ impl LeaderPermits {
     /// sessions. If a worker holds less than its committed share, the share is committed again,
     /// because merely resending the grant could revive a reclaimed share. If a worker has a ceiling
     /// but no committed share, the ceiling is lowered. A share that exceeds a lowered limit is not
-    /// reissued, because it must shrink.
+    /// reissued, because it must shrink. Grants that missed a departing worker are taken back.
     pub fn plan_repairs(&mut self, table: &GrantTable, now: MonotonicMs) -> Vec<PermitAction> {
-        let mut commits = Vec::new();
+        let mut commits = self.plan_departed_shares(table);
         let mut sends = Vec::new();
         let mut counts = BTreeMap::new();
         let excess = table.pools().flat_map(|(pool, _)| table.excess(pool));
@@ -508,7 +512,8 @@ impl LeaderPermits {
             if !self.is_live(key.0, now) || self.is_recent(&key, now) {
                 continue;
             }
-            let Some(liveness) = self.workers.get(&key.0) else {
+            let liveness = self.workers.get(&key.0);
+            let Some(liveness) = liveness.filter(|l| l.final_reports.is_none()) else {
                 continue;
             };
             match share {
@@ -584,13 +589,13 @@ mod tests {
     const TIMEOUT_MS: u64 = 3_000;
     const INCARNATION: Incarnation = Incarnation(1);
 
-    fn ms(at: u64) -> MonotonicMs {
+    pub(super) fn ms(at: u64) -> MonotonicMs {
         MonotonicMs(at)
     }
 
     /// Returns a table with workers 1 and 2, where worker 1 holds 4 of 8 permits as of index 10,
     /// and a leader that was elected at time 0.
-    fn setup() -> (GrantTable, LeaderPermits) {
+    pub(super) fn setup() -> (GrantTable, LeaderPermits) {
         let mut table = GrantTable::default();
         table.set_limit(&pool("f"), 8, GrantSequence(1));
         for id in [1, 2] {
@@ -603,7 +608,7 @@ mod tests {
         (table, leader)
     }
 
-    fn grow(n: u32) -> GrantChange {
+    pub(super) fn grow(n: u32) -> GrantChange {
         GrantChange::Grow {
             worker: NodeId(1),
             pool: pool("f"),
@@ -612,7 +617,7 @@ mod tests {
         }
     }
 
-    fn renewal(worker: u64, session: u64, report: Option<PoolReport>) -> Renewal {
+    pub(super) fn renewal(worker: u64, session: u64, report: Option<PoolReport>) -> Renewal {
         Renewal {
             worker: NodeId(worker),
             incarnation: INCARNATION,
@@ -622,7 +627,7 @@ mod tests {
         }
     }
 
-    fn report(ceiling: u32, in_flight: u32, sequence: u64) -> Option<PoolReport> {
+    pub(super) fn report(ceiling: u32, in_flight: u32, sequence: u64) -> Option<PoolReport> {
         Some(PoolReport {
             ceiling,
             in_flight,
