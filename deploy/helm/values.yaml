@@ -120,7 +120,7 @@ worker:
   labels: {}                  # labels that placement may ask for. A change also restarts the controllers (docs/services/capacity-providers.md)
   antiAffinity: soft
   lookupApiServers: true      # Helm reads the addresses of Kubernetes' API servers, and functions may not reach them
-  hostDevices: true           # mounts the node's /dev: loop devices for /tmp of sandboxes. Else /tmp is charged to memory
+  hostDevices: true           # mounts the node's /dev, with the loop devices for /tmp of sandboxes. Else the worker creates their files
   fileSystems: {}             # volumes at /srv/NAME for options.access_points, e.g. {shared: {nfs: {server: nas, path: /export}}}
   volume:                     # unpacked code, added runtimes, logs, images of /tmp. Local disks are best
     size: 50Gi

@@ -280,17 +280,35 @@ def test_a_daemon_of_an_idle_function_is_frozen_in_its_group(client, function):
 class InContainer(Cluster):
     """`hearth up` as the first process of a container.
 
-    On hosts with cgroups of version 1, containers have no mount of version 2.
+    On hosts with cgroups of version 1, containers have no mount of version 2. Their /dev is a copy, in which the kernel
+    creates no file for a new loop device.
     """
 
     def command(self):
-        hide = 'if [ -d /sys/fs/cgroup/memory ]; then umount -a -t cgroup2; fi; exec "$@"'
-        return ["unshare", "--pid", "--fork", "--mount-proc", "sh", "-c", hide, "sh", *super().command()]
+        script = """
+            if [ -d /sys/fs/cgroup/memory ]; then umount -a -t cgroup2; fi
+            mount -t tmpfs -o mode=755 tmpfs /mnt
+            cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/loop-control /mnt
+            mount --move /mnt /dev
+            exec "$@"
+        """
+        return ["unshare", "--pid", "--fork", "--mount-proc", "sh", "-ec", script, "sh", *super().command()]
 
     def end(self, number):
         """Sends a signal to the first process; the container is over when `unshare` is."""
         pid = self.process.pid
         os.kill(int(pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text()), number)
+
+
+def test_a_worker_in_a_container_gives_functions_a_disk(tmp_path):
+    cluster = InContainer(tmp_path).start()
+    try:
+        create(cluster.client(), "f", {"app.py": APP}, MemorySize=128, Timeout=60)
+        assert invoke(cluster.client(), "f", ["fill", 200])[1] == ["filled", 200], "more than its memory"
+    finally:
+        cluster.end(signal.SIGINT)
+        cluster.process.wait(60)
+        cluster.log.close()
 
 
 def test_a_killed_worker_ends_at_once_though_its_sandboxes_are_frozen(tmp_path):

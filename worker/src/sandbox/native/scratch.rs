@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
+use nix::sys::stat::{Mode, SFlag, makedev, mknod};
 use nix::sys::statvfs::fstatvfs;
 use nix::unistd::{Whence, lseek};
 use parking_lot::Mutex;
@@ -240,8 +241,7 @@ fn attach(file: &File) -> io::Result<(File, CString)> {
         .open("/dev/loop-control")?;
     let mut last = io::Error::from(io::ErrorKind::ResourceBusy);
     for _ in 0..LOOP_ATTEMPTS {
-        let name = format!("/dev/loop{}", sys::block::free_loop_device(&control)?);
-        let device = OpenOptions::new().read(true).write(true).open(&name)?;
+        let (device, name) = open_loop_device(sys::block::free_loop_device(&control)?)?;
         match sys::block::configure_loop_device(&device, file) {
             Ok(()) => return Ok((device, CString::new(name)?)),
             Err(error) if error.raw_os_error() == Some(libc::EBUSY) => last = error,
@@ -249,6 +249,26 @@ fn attach(file: &File) -> io::Result<(File, CString)> {
         }
     }
     Err(last)
+}
+
+/// Opens a loop device, and returns it with its path. Creates the device's file if it is missing:
+/// the `/dev` of a container has only the devices that existed at its start, which are often eight.
+fn open_loop_device(number: i32) -> io::Result<(File, String)> {
+    let path = format!("/dev/loop{number}");
+    if !fs::exists(&path)? {
+        // The minor number depends on the kernel's parameter `loop.max_part`.
+        let id = fs::read_to_string(format!("/sys/block/loop{number}/dev"))?;
+        let (major, minor) = id.trim().split_once(':').ok_or(Errno::EINVAL)?;
+        let parse = |text: &str| text.parse::<u64>().map_err(io::Error::other);
+        let id = makedev(parse(major)?, parse(minor)?);
+        let mode = Mode::S_IRUSR | Mode::S_IWUSR;
+        match mknod(path.as_str(), SFlag::S_IFBLK, mode, id) {
+            Ok(()) | Err(Errno::EEXIST) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let device = OpenOptions::new().read(true).write(true).open(&path)?;
+    Ok((device, path))
 }
 
 /// The `/tmp` of a sandbox: an image with a ceiling.
