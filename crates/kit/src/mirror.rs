@@ -117,6 +117,9 @@ impl PartialEq for VersionMarker {
 struct DocumentsOfKind {
     documents: BTreeMap<AccountId, Arc<BTreeMap<String, MirrorEntry>>>,
     ids: Arc<HashMap<String, (AccountId, String)>>,
+    /// The version marker of all accounts without documents. It is replaced whenever an account is
+    /// removed, so that the account's marker differs from the one before its first document.
+    empty: Arc<BTreeMap<String, MirrorEntry>>,
 }
 
 #[derive(Clone, Default)]
@@ -257,7 +260,8 @@ impl Mirror {
     pub fn mark<T: WatchedDocument>(&self, account: &AccountId) -> VersionMarker {
         let state = self.state();
         let of_kind = state.kinds.get(T::KIND);
-        VersionMarker(of_kind.and_then(|of_kind| of_kind.documents.get(account).cloned()))
+        let own = of_kind.map(|of_kind| of_kind.documents.get(account).unwrap_or(&of_kind.empty));
+        VersionMarker(own.cloned())
     }
 
     /// Returns the accounts that have documents in the mirror.
@@ -399,8 +403,8 @@ impl State {
 
     fn take(&mut self, change: Change, is_of_stream: bool) {
         let of_kind = self.kinds.entry(change.kind).or_default();
-        let own = of_kind.documents.entry(change.account.clone()).or_default();
-        let known = own.get(&change.name);
+        let own = of_kind.documents.get(&change.account);
+        let known = own.and_then(|own| own.get(&change.name));
         let is_older = match &known {
             Some(known) => known.revision > change.revision,
             // A local write is stale if the stream has already passed its revision. The document is
@@ -415,6 +419,7 @@ impl State {
             Some(known) => known.snapshot,
             None => 0,
         };
+        let own = of_kind.documents.entry(change.account.clone()).or_default();
         let owner_and_name = (change.account, change.name);
         let own = Arc::make_mut(own);
         let old = own
@@ -427,6 +432,10 @@ impl State {
         }
         if is_of_stream && change.view.is_none() {
             own.remove(&owner_and_name.1);
+            if own.is_empty() {
+                of_kind.documents.remove(&owner_and_name.0);
+                of_kind.empty = Arc::default();
+            }
             return;
         }
         for id in &change.ids {
@@ -446,7 +455,12 @@ impl State {
     fn finish_snapshot(&mut self, index: u64) {
         let snapshot = self.snapshot;
         for of_kind in self.kinds.values_mut() {
-            let DocumentsOfKind { documents, ids } = of_kind;
+            let DocumentsOfKind {
+                documents,
+                ids,
+                empty,
+            } = of_kind;
+            *empty = Arc::default();
             documents.retain(|_, own| {
                 let own = Arc::make_mut(own);
                 own.retain(|_, known| known.snapshot == snapshot || known.revision > index);
@@ -564,6 +578,20 @@ mod tests {
             .map(|(name, view)| format!("{name}{}", view.0.text))
             .collect();
         texts.join(" ")
+    }
+
+    #[test]
+    fn an_account_is_removed_with_its_last_document_and_gets_a_new_marker() {
+        let mirror = mirror();
+        mirror.apply(snapshot(1, vec![]));
+        for index in [2, 4] {
+            let before = mirror.mark::<Api>(&account());
+            mirror.apply(changes(index, vec![live("a", index)]));
+            assert_eq!(mirror.accounts(), BTreeSet::from([account()]));
+            mirror.apply(changes(index + 1, vec![changed("a", index + 1, None)]));
+            assert_eq!(mirror.accounts(), BTreeSet::new());
+            assert_ne!(mirror.mark::<Api>(&account()), before);
+        }
     }
 
     #[test]
