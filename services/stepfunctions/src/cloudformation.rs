@@ -155,12 +155,10 @@ async fn machine(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
         "RoleArn": job.text("RoleArn"),
         "LoggingConfiguration": setting("LoggingConfiguration", json!({"Level": "OFF"})),
         "TracingConfiguration": setting("TracingConfiguration", json!({"Enabled": false})),
-        "EncryptionConfiguration": job.property("EncryptionConfiguration"),
+        "EncryptionConfiguration": setting("EncryptionConfiguration", json!({"Type": "AWS_OWNED_KEY"})),
     });
     let (arn, response) = if job.before.is_some() {
         input["StateMachineArn"] = job.id().into();
-        input["EncryptionConfiguration"] =
-            setting("EncryptionConfiguration", json!({"Type": "AWS_OWNED_KEY"}));
         (
             job.id().to_owned(),
             job.call(SERVICE, "UpdateStateMachine", input).await?,
