@@ -12,8 +12,8 @@ import re
 
 import pytest
 
-from support.harness import Cluster
-from support.stack_cases import CASES, WITHOUT_CASE
+from support.harness import ROLE, Cluster
+from support.stack_cases import CASES, WITHOUT_CASE, workflow
 from support.stacks import (
     BASE,
     FIRST,
@@ -115,6 +115,24 @@ def results(tmp_path_factory):
 def test_each_step_ends_as_a_fresh_stack(results, kind):
     problems = results[kind].result()
     assert not problems, "\n".join(problems)
+
+
+def test_a_substituted_definition_has_not_drifted_and_shows_no_secret(tmp_path):
+    properties = {
+        "RoleArn": ROLE,
+        "DefinitionString": workflow("${Word}"),
+        "DefinitionSubstitutions": {"Word": {"Ref": "Password"}},
+    }
+    declared = {
+        "Parameters": {"Password": {"Type": "String", "NoEcho": True, "Default": "open sesame"}},
+        "Resources": {"Machine": {"Type": "AWS::StepFunctions::StateMachine", "Properties": properties}},
+    }
+    with Cluster(tmp_path) as cluster:
+        stack = Stack(Services(cluster), "substituted")
+        stack.expect(declared, "CREATE_COMPLETE")
+        result = stack.calls.detect_stack_resource_drift(StackName=stack.name, LogicalResourceId="Machine")
+    assert "open sesame" not in str(result)
+    assert result["StackResourceDrift"]["StackResourceDriftStatus"] == "IN_SYNC"
 
 
 def test_each_type_and_property_is_exercised_or_listed_with_a_reason():

@@ -250,7 +250,10 @@ impl ResourceType {
             let is_map = self.schema.has_tag_map || expected["Tags"].is_object();
             expected["Tags"] = as_tags(&job.tag_map(), is_map);
         }
+        let substituted = self.rules.substituted.iter();
+        let substituted = substituted.filter(|(_, values)| job.property(values).is_some());
         self.unreported_paths()
+            .chain(substituted.map(|(text, _)| text))
             .for_each(|path| remove_path(&mut expected, path));
         expected
     }

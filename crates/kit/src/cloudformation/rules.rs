@@ -45,6 +45,9 @@ pub struct ResourceRules {
     /// The properties besides the write-only ones that the service does not report. Nested
     /// properties use dot notation.
     pub(super) unreported: Vec<String>,
+    /// The properties with placeholders, each with the property that has their values. If that one is
+    /// set, the service reports another text than the template has, and it may contain secrets.
+    pub(super) substituted: BTreeMap<String, String>,
     /// Whether the service would overwrite an existing resource of the same name, so that a stack
     /// must check that there is none.
     pub is_exclusive: bool,
@@ -128,6 +131,12 @@ impl ResourceType {
             !self.schema.properties.contains_key(name)
         };
         let named = lists.into_iter().flatten().chain(rules.defaults.keys());
+        let named = named.chain(
+            rules
+                .substituted
+                .iter()
+                .flat_map(|(text, values)| [text, values]),
+        );
         let lacks_rule = |name: &&String| {
             !self.is_replaced_by(name) && !lists[1..4].iter().any(|list| list.contains(name))
         };
