@@ -70,7 +70,8 @@ fetch() {
         --max-filesize 4000000000 "${source%/}/$1"
       ;;
     folder) cat "$source/$1" ;;
-    bundle) tar -xOf "$source" "$(tar -tf "$source" | sed -n '1s,/.*,,p')/$1" ;;
+    # The folder's name is not verified yet, and an option of tar can run a command.
+    bundle) tar -xOf "$source" -- "$(tar -tf "$source" | sed -n '1s,/.*,,p')/$1" ;;
   esac >"$work/$1" 2>"$work/error" || fail "Cannot get $1 ($(head -n 1 "$work/error")). Nothing was installed. Check the source."
 }
 

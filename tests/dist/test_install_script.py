@@ -82,6 +82,15 @@ def test_a_tampered_file_is_rejected(source, release, tmp_path):
     assert_rejected(tmp_path, install(tmp_path, source()), f"The checksum of {ARCHIVE} is wrong")
 
 
+def test_a_name_in_a_bundle_is_not_an_option_of_tar(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with tarfile.open("offline.tar", "w") as archive:
+        archive.addfile(tarfile.TarInfo('-Ish -c "touch executed" /SHA256SUMS'))
+    done = install(tmp_path, "offline.tar")
+    assert not (tmp_path / "executed").exists()
+    assert_rejected(tmp_path, done, "must list exactly one archive")
+
+
 def sign(release, key):
     """Signs the checksums with a new key, and writes its public part to the file `key`."""
     script = """openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out "$0.private"
