@@ -83,6 +83,9 @@ with_backup() {
   {
     if [[ $backup == s3://* ]]; then
       source=$backup
+      # With postgres.caSecretName, a storage pod trusts only the database's CA.
+      # shellcheck disable=SC2016 # the pod's shell expands it
+      echo 'export SSL_CERT_DIR="${SSL_CERT_DIR-/etc/ssl/certs}"'
       for variable in AWS_ENDPOINT_URL AWS_REGION AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_SESSION_TOKEN; do
         [ -z "${!variable-}" ] || printf 'export %s=%q\n' $variable "${!variable}"
       done
