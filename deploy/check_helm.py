@@ -76,6 +76,7 @@ GOOD = {
     "the usual values of each role": {
         "commonLabels": {"team": "platform"},
         "podSecurityContext": {"runAsUser": 1000},
+        "securityContext": {"runAsNonRoot": True, "runAsGroup": 1000},
         **{role: USUAL for role in (*ROLES, "postgres")},
     },
     "KEDA": {
@@ -128,6 +129,8 @@ GOOD = {
         },
         "worker": {
             "replicas": 4,
+            "maxUnavailable": "75%",
+            "resources": {"limits": {"cpu": 1.5}},
             "options": {"code_cache": "20GiB", "max_cold_starts": 8, "server": {"max_connections": 64}},
             "labels": {"zone": "a", "example.com/disk": "local"},
             "antiAffinity": "hard",
@@ -136,7 +139,7 @@ GOOD = {
             "podAnnotations": {"a": "b"},
         },
         "gateway": {
-            "options": {"max_requests": 2000, "queue_timeout": "1m", "drain_grace": "1m"},
+            "options": {"max_requests": 2000, "queue_timeout": "1m", "drain_grace": "1m", "names": ["a.example.com"]},
             "service": {
                 "type": "LoadBalancer",
                 "port": 80,
@@ -242,6 +245,14 @@ BAD = [
     ({"controller": {"backupSecretName": "backups"}}, "needs controller.options.backup.s3.bucket"),
     ({"storage": {"podLabels": {"app.kubernetes.io/component": "gateway"}}}, "app.kubernetes.io/component"),
     ({"gateway": {"securityContext": {"runAsUsr": 1}}}, "runAsUsr"),
+    ({"gateway": {"service": {"port": 9190}}}, "gateway.console.port must differ"),
+    ({"worker": {"securityContext": {"allowPrivilegeEscalation": False}}}, "workers are privileged"),
+    ({"worker": {"podSecurityContext": {"runAsUser": 1000}}}, "workers are privileged"),
+    ({"worker": {"maxUnavailable": "51%"}}, "all of 2 workers"),
+    ({"worker": {"replicas": 3, "maxUnavailable": 3}}, "all of 3 workers"),
+    ({"worker": {"resources": {"limits": {"cpu": 1}}}}, "never exceed"),
+    ({"worker": {"resources": {"limits": {"cpu": "1100m"}}}}, "never exceed"),
+    ({"postgres": {"parameters": {"max_connections": "1000"}}}, "Patroni set postgres.parameters.max_connections"),
 ]
 
 
@@ -484,6 +495,18 @@ def check_helpers(documents):
             expect(start(pod) in roles, f"{name} has a placement or an image that no role has: {start(pod)}")
 
 
+def check_network_policies(documents):
+    """Each node accepts connections from all other nodes."""
+    is_node = lambda d: d["metadata"]["labels"].get("app.kubernetes.io/component") in ROLES
+    pods = [d["spec"]["template"]["metadata"]["labels"] for d in documents if d["kind"] in WORKLOADS and is_node(d)]
+    for policy in (d for d in documents if d["kind"] == "NetworkPolicy" and is_node(d)):
+        peers = policy["spec"]["ingress"][0].get("from", [])
+        selectors = [peer["podSelector"]["matchLabels"] for peer in peers if "podSelector" in peer]
+        for labels in pods:
+            is_allowed = not peers or any(selector.items() <= labels.items() for selector in selectors)
+            expect(is_allowed, f"the policy {policy['metadata']['name']} rejects {labels}")
+
+
 def made_once(documents):
     """Runs the chart's Job against an API server and returns the Secrets that it creates."""
     jobs = [d for d in documents if d["kind"] == "Job"]
@@ -542,6 +565,9 @@ def check_role(documents, role, ids=(), made=None):
     if role == "worker":
         check_secrets(spec)
         check_links(spec)
+        for container in spec["initContainers"]:
+            users = [field for field in container["securityContext"] if field.startswith("runAs")]
+            expect(not users, f"worker: {container['name']} needs root, and has {users}")
     seen = []
     autoscalers = [d["spec"] for d in by_kind("HorizontalPodAutoscaler") + by_kind("ScaledObject")]
     minimums = [one.get("minReplicas", one.get("minReplicaCount")) for one in autoscalers]
@@ -584,6 +610,7 @@ def check_role(documents, role, ids=(), made=None):
             )
         if role == "gateway":
             check_end(spec, options)
+            expect(names.keys() <= set(options["names"]), f"{pod}: its Service is not in {options['names']}")
         if role == "storage":
             check_storage(spec, options)
         is_on = options["tls"]["mode"] == "on"
@@ -657,6 +684,7 @@ def check_good(values):
     # Random values would be replaced by each `kubectl apply`, and by each sync of Argo CD.
     expect(render(values) == documents, "two renderings of the chart differ")
     check_helpers(documents)
+    check_network_policies(documents)
     made = made_once(documents)
     names = [(d["kind"], d["metadata"]["name"]) for d in documents]
     expect(len(names) == len(set(names)), "two objects have one name")
@@ -731,6 +759,14 @@ def check_usual_values():
             "privileges": container["securityContext"].keys() & {"privileged", "capabilities"},
         }.items():
             expect(holds, f"{name}: wrong {field}")
+
+
+def check_names():
+    """Releases with long names share no object, and names that look like numbers remain strings."""
+    blue, green = ({d["metadata"]["name"] for d in render({}, "x" * 45 + end)} for end in ("blue", "green"))
+    expect(not blue & green, f"two releases share {blue & green}")
+    for document in render({"fullnameOverride": "h", "nameOverride": "1"}, release="2", namespace="3"):
+        kubernetes_validate.validate(document, KUBERNETES[-1], strict=True)
 
 
 def check_sandbox():
@@ -817,6 +853,8 @@ def main():
         print("ok   an upgrade can begin with the controllers")
         check_usual_values()
         print("ok   the usual values reach all pods")
+        check_names()
+        print("ok   long and numeric names")
         check_sandbox()
         print("ok   an upgrade without values keeps the weakest sandbox")
         check_running()

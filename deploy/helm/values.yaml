@@ -17,7 +17,7 @@ podSecurityContext:
   runAsGroup: 65532
   fsGroup: 65532
   fsGroupChangePolicy: OnRootMismatch
-# For all containers but those of the workers, which are privileged.
+# For all containers but the workers, which are privileged. Their init containers get all but the user and the group.
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true

@@ -5,6 +5,14 @@
 {{- if gt (int .values.replicas) (int $scaling.maxReplicas) -}}
 {{- fail (printf "worker.replicas is the least number of workers: raise worker.autoscaling.maxReplicas to %d or more" (int .values.replicas)) -}}
 {{- end -}}
+{{- $limit := (.values.resources.limits).cpu -}}
+{{- range $scaling.metrics -}}
+{{- $target := and (eq (dig "resource" "name" "" .) "cpu") (dig "resource" "target" "averageValue" "" .) -}}
+{{- /* Kubernetes does not scale within 10 % of the target. */ -}}
+{{- if and $limit $target (not $scaling.keda.enabled) (le (include "hearth.millicores" $limit | mul 10) (include "hearth.millicores" $target | mul 11)) -}}
+{{- fail (printf "workers with a CPU limit of %v never exceed the autoscaler's target of %v: lower it in worker.autoscaling.metrics" $limit $target) -}}
+{{- end -}}
+{{- end -}}
 apiVersion: {{ ternary "keda.sh/v1alpha1" "autoscaling/v2" $scaling.keda.enabled }}
 kind: {{ ternary "ScaledObject" "HorizontalPodAutoscaler" $scaling.keda.enabled }}
 metadata:
@@ -47,4 +55,9 @@ spec:
   metrics: {{ toJson $scaling.metrics }}
   behavior: {{ toJson $scaling.behavior }}
   {{- end }}
+{{- end -}}
+
+{{/* A quantity of CPUs in millicores. */}}
+{{- define "hearth.millicores" -}}
+{{- toString . | trimSuffix "m" | mulf (ternary 1 1000 (toString . | hasSuffix "m")) | int64 -}}
 {{- end -}}

@@ -9,7 +9,10 @@
 {{- $base := .Values.nameOverride | default .Chart.Name -}}
 {{- $name = ternary .Release.Name (printf "%s-%s" .Release.Name $base) (contains $base .Release.Name) -}}
 {{- end -}}
-{{- $name | trunc 40 | trimSuffix "-" -}}
+{{- if gt (len $name) 40 -}}
+{{- $name = printf "%s-%s" ($name | trunc 31) ($name | sha256sum | trunc 8) -}}
+{{- end -}}
+{{- $name -}}
 {{- end -}}
 
 {{/* Part of the name of cgroups on the host, "<cluster id>-<node id>", which has at most 64 characters. */}}
@@ -42,8 +45,8 @@ imagePullPolicy: {{ $own.pullPolicy | default $all.pullPolicy }}
 {{- end -}}
 
 {{- define "hearth.selector" -}}
-app.kubernetes.io/name: {{ include "hearth.name" . }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/name: {{ include "hearth.name" . | quote }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
 {{- define "hearth.labels" -}}

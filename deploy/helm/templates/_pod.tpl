@@ -23,6 +23,9 @@
 {{- $_ := set $spec "volumes" (append $spec.volumes (dict "name" "restore" "configMap" $restore)) -}}
 {{- end -}}
 {{- with $values.podSecurityContext }}{{ $_ := set $spec "securityContext" (mergeOverwrite ($spec.securityContext | default dict) .) }}{{ end -}}
+{{- if eq .role "worker" -}}
+{{- range $spec.initContainers }}{{ $_ := set . "securityContext" (omit (.securityContext | default dict) "runAsNonRoot" "runAsUser" "runAsGroup") }}{{ end -}}
+{{- end -}}
 {{- range concat $spec.initContainers $spec.containers }}{{ $_ := set . "securityContext" (mergeOverwrite (.securityContext | default dict) (deepCopy $values.securityContext)) }}{{ end -}}
 {{- toYaml $pod -}}
 {{- end -}}

@@ -1,4 +1,4 @@
-{{- /* Mistakes that Kubernetes would refuse only after Helm has created other objects. */}}
+{{- /* Values that would not work, or that Kubernetes would reject only after Helm has created other objects. */}}
 {{- $name := include "hearth.fullname" . }}
 {{- if not (regexMatch "^[a-z]([-a-z0-9]*[a-z0-9])?$" $name) }}
 {{- fail (printf "the release %q would have the Service %q, whose name Kubernetes refuses: choose a release name of a-z, 0-9 and \"-\" that begins with a letter, or set fullnameOverride to such a name" .Release.Name $name) }}
@@ -10,6 +10,29 @@
 {{- range $field, $types := dict "loadBalancerClass" "LoadBalancer" "loadBalancerIP" "LoadBalancer" "nodePort" "NodePort or LoadBalancer" "consoleNodePort" "NodePort or LoadBalancer" "externalTrafficPolicy" "NodePort or LoadBalancer" }}
 {{- if and (get $service $field) (not (contains $service.type $types)) }}
 {{- fail (printf "gateway.service.%s needs gateway.service.type %s, and that is %s" $field $types $service.type) }}
+{{- end }}
+{{- end }}
+{{- if and .Values.gateway.console.enabled (has (int .Values.gateway.console.port) (list 9100 9101 (int $service.port))) }}
+{{- fail "gateway.console.port must differ from 9100, 9101 and gateway.service.port" }}
+{{- end }}
+{{- $worker := .Values.worker }}
+{{- range $context := list "securityContext" "podSecurityContext" }}
+{{- range $field, $needed := dict "privileged" "true" "allowPrivilegeEscalation" "true" "runAsNonRoot" "false" "runAsUser" "0" }}
+{{- if ne (get $worker $context | default dict | dig $field $needed | toString) $needed }}
+{{- fail (printf "workers are privileged and run as root: remove worker.%s.%s" $context $field) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- $workers := max 2 (int $worker.replicas) }}
+{{- $unavailable := $worker.maxUnavailable }}
+{{- if kindIs "string" $unavailable }}{{ $unavailable = div (trimSuffix "%" $unavailable | mul $workers | add 99) 100 }}{{ end }}
+{{- if ge (int $unavailable) $workers }}
+{{- fail (printf "worker.maxUnavailable lets a drain evict all of %d workers: lower it, or raise worker.replicas" $workers) }}
+{{- end }}
+{{- /* Patroni ignores these in a member's own file: CMDLINE_OPTIONS in its postgresql/config.py. */}}
+{{- range $name, $_ := .Values.postgres.parameters }}
+{{- if has (lower $name) (list "cluster_name" "hot_standby" "listen_addresses" "max_connections" "max_locks_per_transaction" "max_prepared_transactions" "max_replication_slots" "max_wal_senders" "max_worker_processes" "port" "track_commit_timestamp" "wal_keep_segments" "wal_keep_size" "wal_level" "wal_log_hints") }}
+{{- fail (printf "the chart and Patroni set postgres.parameters.%s: remove it, or use your own database (postgres.existingSecret)" $name) }}
 {{- end }}
 {{- end }}
 {{- /* Without a cluster and --api-versions, `helm template` knows no kinds, so nothing is checked. */}}

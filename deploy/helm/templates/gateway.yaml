@@ -10,7 +10,6 @@
       "account_id" .Values.accountId
       "auth" "sigv4"
       "domain" (include "hearth.url" .)
-      "names" (list (printf "%s.svc.%s" $service .Values.clusterDomain) (printf "%s.svc" $service) $service (include "hearth.fullname" .))
       "trusted_proxies" (.Values.trustedProxies | default list)
       "plain_http" .Values.plainHttp
       "shutdown_timeout" (printf "%ds" (int $values.shutdownSeconds))
@@ -54,6 +53,8 @@
 {{- end }}
 {{- $_ := set $role "keys" $keys }}
 {{- $_ := set $role "options" (mergeOverwrite $options ($values.options | default dict | deepCopy)) }}
+{{- $names := list (printf "%s.svc.%s" $service .Values.clusterDomain) (printf "%s.svc" $service) $service (include "hearth.fullname" .) }}
+{{- $_ := set $role.options "names" (concat $names ($role.options.names | default list) | uniq) }}
 {{- $grace := div (add 999 (include "hearth.milliseconds" ($role.options.drain_grace | default "5s"))) 1000 }}
 {{- $_ := set $role "head" "node_id = @NODE_ID@\nadvertise = \"@POD_IP@:9100\"" }}
 {{- $_ := merge $role (dict "grace" $grace "cas" $cas "clientTls" $clientTls) }}

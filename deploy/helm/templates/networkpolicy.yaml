@@ -32,10 +32,10 @@ spec:
       {{- else if $.Values.networkPolicy.gatewayFrom }}
       from:
         {{- toYaml $.Values.networkPolicy.gatewayFrom | nindent 8 }}
-        # Workers relay the calls of functions.
+        # Hearth's own nodes: workers relay the calls of functions, and gateways those for WebSocket connections.
         - podSelector:
             matchLabels:
-              {{- include "hearth.roleSelector" (dict "root" $ "role" "worker") | nindent 14 }}
+              {{- include "hearth.selector" $ | nindent 14 }}
         # `helm test`
         - podSelector:
             matchLabels:

@@ -37,7 +37,7 @@ metadata:
     {{- include "hearth.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace | quote }}}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -84,7 +84,7 @@ data:
     - volumes of controllers{{ if $postgres }}, PostgreSQL{{ end }} and workers
 
     These commands delete them, and with them all functions, buckets, tables and streams:
-    kubectl -n {{ .Release.Namespace }} delete persistentvolumeclaim -l {{ include "hearth.selector" . | replace ": " "=" | replace "\n" "," }}
+    kubectl -n {{ .Release.Namespace }} delete persistentvolumeclaim -l {{ include "hearth.selector" . | replace "\"" "" | replace ": " "=" | replace "\n" "," }}
     {{- if $postgres }}
     kubectl -n {{ .Release.Namespace }} delete configmap -l {{ include "hearth.patroniLabel" . | replace ": " "=" }}
     {{- end }}
