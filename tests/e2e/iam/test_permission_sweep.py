@@ -548,6 +548,15 @@ def test_no_operation_reads_or_changes_another_account(tmp_path, victim, attacke
             first = state()
             return first == state() and first
 
+        # The closed execution is archived after 30 s, and then counts as code storage.
+        functions = owner.client(service="lambda")
+        package_bytes = functions.get_function_configuration(FunctionName=NAME)["CodeSize"]
+        until(
+            lambda: functions.get_account_settings()["AccountUsage"]["TotalCodeSize"] > package_bytes,
+            "the archive of the execution",
+            timeout=120,
+            every=0.5,
+        )
         before = until(settled, "the resources do not change by themselves", timeout=120)
         assert sum(NAME in text for text in before.values()) > 40
         # The caller's account is still empty, so a response with the name or a tag comes from the other one.
