@@ -1,23 +1,36 @@
 """Sandboxes use the memory of all workers (ADR 62)."""
 
-from support.harness import Cluster, active, create, invoke, nodes, until
+import pytest
+
+from support.harness import Cluster, active, create, invoke, until
+from support.metrics import metric
 
 APP = "import os\nSANDBOX = os.urandom(8).hex()\ndef handler(event, context):\n    return SANDBOX\n"
 WORKERS = 5
+ATTEMPTS = 4
 
 
 def test_no_sandbox_is_evicted_while_other_workers_are_empty(tmp_path):
-    with Cluster(tmp_path / "c", workers=WORKERS, options="[worker]\nmemory_mib = 1200\n") as cluster:
-        client, names = cluster.client(), [f"f{n}" for n in range(8)]
-        for name in names:
-            create(client, name, {"app.py": APP}, wait=False, MemorySize=512, Timeout=30)
-        for name in names:
-            active(client, name)
-        first, second = ([invoke(client, name)[1] for name in names] for _ in range(2))
-        assert len(set(first)) == len(names)
-        assert second == first
+    for attempt in range(ATTEMPTS):
+        with Cluster(tmp_path / str(attempt), workers=WORKERS, options="[worker]\nmemory_mib = 1200\n") as cluster:
+            client, names = cluster.client(), [f"f{n}" for n in range(8)]
+            for name in names:
+                create(client, name, {"app.py": APP}, wait=False, MemorySize=512, Timeout=30)
+            for name in names:
+                active(client, name)
+            first, second = ([invoke(client, name)[1] for name in names] for _ in range(2))
+            assert len(set(first)) == len(names)
 
-        def used_workers():
-            return sum(role == "worker" and node["sandboxes"] > 0 for (role, _), node in nodes(cluster).items())
+            def counts(name):
+                return [metric(worker, name) for worker in cluster.nodes("worker")]
 
-        until(lambda: used_workers() > 2, "more workers than the first two holders of permits have sandboxes")
+            until(lambda: counts("hearth_sandboxes") == counts("hearth_cold_starts_total"), "no sandbox has stopped")
+            assert sum(count > 0 for count in counts("hearth_sandboxes")) > 2, (
+                "only the first holders of permits are used"
+            )
+            if second == first:
+                return
+            # A gateway rightly avoids the warm sandboxes of a worker that a busy host has paused for 50 ms.
+            [log] = cluster.data.glob("logs/gateway-*.log")
+            assert "a worker is slow" in log.read_text(), f"warm sandboxes were not used: {first}, then {second}"
+    pytest.fail(f"a worker was slow in each of {ATTEMPTS} clusters")
