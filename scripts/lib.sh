@@ -112,7 +112,8 @@ install_runtimes() {
 
 run_python() { run scripts/as-root env HEARTH_PROFILE="$PROFILE" .venv/bin/python "$@"; }
 run_pytest() { run_python -m pytest -q --durations=20 --durations-min=8 "$@"; }
-pip_install() { run .venv/bin/pip install -q --disable-pip-version-check "$@"; }
+# Adds packages to .venv, and fails if one needs another version of a pinned client.
+pip_install() { run .venv/bin/pip install -q --disable-pip-version-check --constraint tests/requirements.txt "$@"; }
 
 # Builds an earlier commit in the worktree OLD_TREE, which is kept for the next time.
 OLD=${OLD:-${BASE-}}

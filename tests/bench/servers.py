@@ -10,7 +10,6 @@ import resource
 import signal
 import socket
 import subprocess
-import sys
 import tempfile
 import urllib.parse
 from collections.abc import Callable
@@ -25,6 +24,7 @@ from load import TOOLS, Request, family
 from support.harness import BOOTSTRAP, HEARTH, ROLE, ROOT, RUNTIMES, Cluster, active, create, free_port, until, zipped
 
 RUST_SLEEP = ROOT / "target" / "functions" / "rust" / "sleep"
+PEERS_PYTHON = TOOLS / "venv/bin/python"
 HANDLER = {"app.py": "def handler(event, context):\n    return event\n"}
 # Each streamed response has 16 parts of 64 KiB.
 STREAMED_BYTES = 1 << 20
@@ -198,7 +198,7 @@ class Servers(contextlib.ExitStack):
         # Its server would close each connection after 1,000 requests.
         main = "import hypercorn.config as c; c.Config.keep_alive_max_requests = 10**9; from ministack.app import main; main()"
         process = self.start(
-            [sys.executable, "-c", main], port, BIND_HOST="127.0.0.1", GATEWAY_PORT=port, LOG_LEVEL="ERROR"
+            [PEERS_PYTHON, "-c", main], port, BIND_HOST="127.0.0.1", GATEWAY_PORT=port, LOG_LEVEL="ERROR"
         )
         endpoint = f"http://127.0.0.1:{port}"
         client = boto3.client(
@@ -219,7 +219,7 @@ class Servers(contextlib.ExitStack):
         inner, port = free_port(), free_port()
         files = {"app.py": ASGI, "settings.toml": "keep_alive_max_requests = 1_000_000_000"}
         app = self.start(
-            [sys.executable, "-m", "hypercorn", "-c", "settings.toml", "-b", f"127.0.0.1:{inner}", "app:app"],
+            [PEERS_PYTHON, "-m", "hypercorn", "-c", "settings.toml", "-b", f"127.0.0.1:{inner}", "app:app"],
             inner,
             files,
         )
