@@ -15,7 +15,7 @@ import servers
 from support.harness import create
 
 SLEEPER = {"app.py": "import time\ndef handler(event, context):\n    time.sleep(0.1)\n    return event\n"}
-# The number of sandboxes that fit into the worker's memory, which limits the capacity.
+# The number of sandboxes that fit into the worker's memory without overcommit, which limits the capacity.
 SANDBOXES = 16
 BURST_SECONDS = int(sys.argv[1]) if sys.argv[1:] else 60
 # Clients hang up after this time.
@@ -27,7 +27,7 @@ GOODPUT_SHARE_MIN = 0.9
 RECOVERY_SECONDS_MAX = 2
 
 with servers.Servers() as started, ThreadPoolExecutor(1) as pool:
-    cluster = started.cluster(memory_mib=SANDBOXES * 128)
+    cluster = started.cluster(memory_mib=SANDBOXES * 128, options="[worker]\nmemory_overcommit = 1.0\n")
     create(cluster.client(), "over", SLEEPER, MemorySize=128, Timeout=90)
     server = servers.gateway(cluster, servers.invocation(cluster.info["endpoint"], "over", servers.root_keys(cluster)))
     requests = [server.request(b"{}")]
@@ -51,5 +51,6 @@ share = len(latencies[200]) / BURST_SECONDS / capacity
 bad = [result["seq"] for result in after if result["code"] != 200 or result["latency"] > RECOVERED_LATENCY_NS]
 recovery = (max(bad, default=-1) + 1) / after_rate
 print(f"\nGoodput: {share:.1%} of the capacity of {capacity:.1f} requests a second. Recovered after {recovery:.2f} s.")
+assert share <= 1.2, "the reference was not the capacity, so the goodput says nothing"
 assert share >= GOODPUT_SHARE_MIN, f"a goodput of {GOODPUT_SHARE_MIN:.0%} is promised"
 assert recovery <= RECOVERY_SECONDS_MAX, f"recovery within {RECOVERY_SECONDS_MAX} s is promised"
