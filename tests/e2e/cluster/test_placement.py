@@ -2,17 +2,19 @@
 
 import pytest
 
-from support.harness import Cluster, active, create, invoke, until
+from support.harness import Cluster, active, create, invoke
 from support.metrics import metric
 
 APP = "import os\nSANDBOX = os.urandom(8).hex()\ndef handler(event, context):\n    return SANDBOX\n"
 WORKERS = 5
 ATTEMPTS = 4
+# A worker has room for exactly two sandboxes. With overcommit, their number depends on when they are measured and frozen.
+OPTIONS = "[worker]\nmemory_mib = 1200\nmemory_overcommit = 1\n"
 
 
 def test_no_sandbox_is_evicted_while_other_workers_are_empty(tmp_path):
     for attempt in range(ATTEMPTS):
-        with Cluster(tmp_path / str(attempt), workers=WORKERS, options="[worker]\nmemory_mib = 1200\n") as cluster:
+        with Cluster(tmp_path / str(attempt), workers=WORKERS, options=OPTIONS) as cluster:
             client, names = cluster.client(), [f"f{n}" for n in range(8)]
             for name in names:
                 create(client, name, {"app.py": APP}, wait=False, MemorySize=512, Timeout=30)
@@ -20,15 +22,8 @@ def test_no_sandbox_is_evicted_while_other_workers_are_empty(tmp_path):
                 active(client, name)
             first, second = ([invoke(client, name)[1] for name in names] for _ in range(2))
             assert len(set(first)) == len(names)
-
-            def counts(name):
-                return [metric(worker, name) for worker in cluster.nodes("worker")]
-
-            until(lambda: counts("hearth_sandboxes") == counts("hearth_cold_starts_total"), "no sandbox has stopped")
-            assert sum(count > 0 for count in counts("hearth_sandboxes")) > 2, (
-                "only the first holders of permits are used"
-            )
             if second == first:
+                assert max(metric(worker, "hearth_sandboxes") for worker in cluster.nodes("worker")) == 2
                 return
             # A gateway rightly avoids the warm sandboxes of a worker that a busy host has paused for 50 ms.
             [log] = cluster.data.glob("logs/gateway-*.log")
