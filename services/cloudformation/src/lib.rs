@@ -30,6 +30,7 @@ mod exports;
 mod foreach;
 mod functions;
 mod import;
+mod lease;
 mod macros;
 pub mod model;
 mod names;

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 
 use crate::access::PRINCIPAL;
 use crate::documents::{ChangeSet, Event, OperationKind, Output, Resource, Stack, StackDefinition};
+use crate::lease::{Heartbeat, OperationLease, TAKEOVER_MS};
 use crate::record::truncate_reason;
 use crate::run::{Failures, OperationRun};
 use crate::steps::{OperationOutcome, OperationPhase, final_status};
@@ -25,10 +26,8 @@ use crate::text::StoredText;
 use crate::{change_sets, events, exports, invalid, notices, requests};
 
 /// The interval between two scans of all stacks.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The number of scans without a heartbeat after which a gateway counts as lost: 10 seconds.
-const SILENT_LOOKS: u32 = 50;
-const BEAT_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL_MS: u64 = 200;
+const POLL_INTERVAL: Duration = Duration::from_millis(POLL_INTERVAL_MS);
 /// The maximum attempts of an operation while the controllers do not respond, one second apart.
 const ATTEMPTS: u32 = 600;
 
@@ -42,8 +41,8 @@ pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
         let mut running: FuturesUnordered<Pin<Box<dyn Future<Output = StackKey> + Send>>> =
             FuturesUnordered::new();
         let mut taken: BTreeSet<StackKey> = BTreeSet::new();
-        // The number of scans since the last heartbeat of each operation's owner.
-        let mut silent: BTreeMap<StackKey, (u64, u32)> = BTreeMap::new();
+        // Each operation's last heartbeat, and the milliseconds for which it has been the last.
+        let mut silent: BTreeMap<StackKey, (Heartbeat, u64)> = BTreeMap::new();
         loop {
             let version = cx.platform.mirror().version();
             let stacks = cx.platform.mirror().all_accounts_documents::<Stack>();
@@ -62,100 +61,54 @@ pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
                 else {
                     continue;
                 };
-                let looks = silent
-                    .entry(key.clone())
-                    .or_insert((operation.heartbeat, 0));
-                *looks = if looks.0 == operation.heartbeat {
-                    (looks.0, looks.1 + 1)
-                } else {
-                    (operation.heartbeat, 0)
-                };
-                if !operation.owner.is_empty() && looks.1 < SILENT_LOOKS {
-                    continue;
-                }
-                let owned = cx.in_account(&key.0);
-                if claim_operation(&owned, &key.1, &operation.owner, operation.heartbeat, &me)
-                    .await
-                    .inspect_err(
-                        |error| tracing::info!(%error, "a stack operation was not claimed"),
-                    )
-                    .unwrap_or(false)
-                {
+                let heartbeat = Heartbeat::from(operation);
+                let unchanged = silent.get(&key).filter(|(last, _)| *last == heartbeat);
+                let silent_ms = unchanged.map_or(0, |(_, ms)| ms + POLL_INTERVAL_MS);
+                if operation.owner.is_empty() || silent_ms >= TAKEOVER_MS {
                     taken.insert(key.clone());
-                    running.push(Box::pin(carry_out(owned, key, me.clone())));
+                    let cx = cx.in_account(&key.0);
+                    running.push(Box::pin(run_operation(cx, key, me.clone(), heartbeat)));
+                } else {
+                    silent.insert(key, (heartbeat, silent_ms));
                 }
             }
-            let wait = pin!(cx.platform.wait(POLL_INTERVAL));
-            if running.is_empty() {
-                wait.await;
-            } else if let Either::Left((Some(key), _)) = select(running.next(), wait).await {
+            // The operations and their heartbeats run only here, so the scan must not wait.
+            let mut wait = cx.platform.wait(POLL_INTERVAL);
+            while let Either::Left((ended, _)) = select(running.next(), &mut wait).await {
+                let Some(key) = ended else {
+                    wait.await;
+                    break;
+                };
                 taken.remove(&key);
-                silent.remove(&key);
             }
         }
     })
 }
 
-/// Claims a stack operation for this gateway, unless another gateway claimed it first.
-async fn claim_operation(
-    cx: &Context,
-    name: &str,
-    seen_owner: &str,
-    seen_beat: u64,
-    me: &str,
-) -> Result<bool, Error> {
-    let taken = cx.update::<Stack, _>(name, |found| {
-        let Some(operation) = &mut found.value.operation else {
-            return Ok(false);
-        };
-        let is_free = operation.owner == seen_owner && operation.heartbeat == seen_beat;
-        if is_free {
-            me.clone_into(&mut operation.owner);
-            operation.heartbeat += 1;
-        }
-        Ok(is_free)
-    });
-    Ok(taken.await?.unwrap_or(false))
-}
-
-async fn carry_out(owner: Context, key: StackKey, me: String) -> StackKey {
+/// Claims an operation whose last heartbeat was `seen`, and runs it until it ends or is taken over.
+async fn run_operation(cx: Context, key: StackKey, me: String, seen: Heartbeat) -> StackKey {
     let name = key.1.clone();
-    for _ in 0..ATTEMPTS {
-        let (steps, beats) = (
-            pin!(steps(&owner, &name, &me)),
-            pin!(send_heartbeats(&owner, &name, &me)),
-        );
-        match select(steps, beats).await {
-            Either::Left((Ok(()), _)) | Either::Right(_) => return key,
-            // The next attempt resumes from the stored state.
-            Either::Left((Err(error), _)) => {
-                tracing::info!(
-                    stack = name,
-                    error = error.log_text(),
-                    "a stack operation was interrupted"
-                );
-                owner.platform.wait(Duration::from_secs(1)).await;
-            }
+    let lease = match OperationLease::acquire(&cx, &name, &me, &seen).await {
+        Ok(Some(lease)) => lease,
+        Ok(None) => return key,
+        Err(error) => {
+            tracing::info!(stack = name, %error, "a stack operation was not claimed");
+            return key;
         }
-    }
+    };
+    let attempts = async {
+        for _ in 0..ATTEMPTS {
+            // Each attempt resumes from the stored state.
+            let Err(error) = lease.guard(Box::pin(steps(&cx, &name, &me))).await else {
+                return;
+            };
+            let error = error.log_text();
+            tracing::info!(stack = name, error, "a stack operation was interrupted");
+            cx.platform.wait(Duration::from_secs(1)).await;
+        }
+    };
+    select(pin!(lease.keep_alive()), pin!(attempts)).await;
     key
-}
-
-/// Sends heartbeats. Returns when another gateway has taken the operation over.
-async fn send_heartbeats(cx: &Context, name: &str, me: &str) {
-    loop {
-        cx.platform.wait(BEAT_EVERY).await;
-        let beat = cx.update::<Stack, _>(name, |found| {
-            let operation = found.value.operation.as_mut();
-            let owned = operation.filter(|operation| operation.owner == me);
-            Ok(owned.map(|operation| operation.heartbeat += 1).is_some())
-        });
-        match beat.await {
-            Ok(Some(true)) => {}
-            Ok(None | Some(false)) => return,
-            Err(error) => tracing::info!(stack = name, %error, "a heartbeat was not stored"),
-        }
-    }
 }
 
 /// Runs all steps of an operation, and of the rollback that may follow.

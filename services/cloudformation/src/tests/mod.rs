@@ -280,6 +280,47 @@ fn a_deletion_at_any_step_of_a_creation_leaves_nothing() {
 }
 
 #[test]
+fn a_gateway_that_resumes_after_a_takeover_changes_nothing() {
+    let update = |name: &str| json!({ "StackName": "s", "TemplateBody": template(name, name, "") });
+    let deletion = json!({ "StackName": "s" });
+    for (operation, input, next) in [
+        ("UpdateStack", update("uno"), "UpdateStack"),
+        ("DeleteStack", deletion, "CreateStack"),
+    ] {
+        for cut in 0..40 {
+            block_on(async {
+                let (memory, cx) = platform();
+                memory.yield_before_transactions();
+                let turns = async |count| {
+                    for _ in 0..count {
+                        cx.platform.wait(std::time::Duration::ZERO).await;
+                    }
+                };
+                let state = async || {
+                    let events =
+                        call(&cx, "DescribeStackEvents", json!({ "StackName": "s" })).await;
+                    let values = ["one", "uno", "two"].map(|name| parameter(&cx, name));
+                    (futures::future::join_all(values).await, events)
+                };
+                call(&cx, "CreateStack", update("one")).await;
+                settle(&cx, "s").await;
+
+                call(&cx, operation, input.clone()).await;
+                let mut paused = crate::work::work(cx.clone());
+                select(&mut paused, pin!(turns(cut))).await;
+                settle(&cx, "s").await;
+                call(&cx, next, update("one")).await;
+                settle(&cx, "s").await;
+
+                let before = state().await;
+                select(paused, pin!(turns(40))).await;
+                assert_eq!(state().await, before, "{operation}, cut {cut}");
+            });
+        }
+    }
+}
+
+#[test]
 fn a_change_set_names_its_changes() {
     block_on(async {
         let (_, cx) = platform();
