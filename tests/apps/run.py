@@ -1,8 +1,12 @@
 """Deploys a collection of applications with the runner in its folder, against a cluster of this tree: run.py FOLDER
-[ARGUMENT...]"""
+[ARGUMENT...]
 
+It fails unless all applications of core services deploy, and all deployed ones fire their triggers and leave nothing behind."""
+
+import json
 import os
 import pathlib
+import re
 import subprocess
 import sys
 
@@ -10,19 +14,35 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
 from support.harness import running
 
+# The application, kind and status or error of the triggers that their own templates prevent from working.
+EXPECTED_FAILURES = {
+    # The integration behind the authorizer has a role in a placeholder account.
+    ("apigw-direct-s3-lambda-dotnet", "authorizer"): "HTTP 500",
+    # The function's reserved concurrency is 0.
+    ("sqs-stepfunctions-pipes-pattern", "direct"): "TooManyRequestsException",
+}
+
+
+def failures(results, summary):
+    """Yields a line for each failure in the runner's output. The runner itself always exits with 0."""
+    if summary.startswith("STOPPED") or not re.search(r"only core services: deployed (-|(\d+)/\2 )", summary):
+        yield "some applications of core services did not deploy"
+    for result in (one for one in results if one["deployed"]):
+        if not result["deleted"]:
+            yield f"{result['app']}: its deletion left {result.get('left')}"
+        for trigger in (one for one in result["triggers"] if "skip" not in one and not one["fired"]):
+            expected, reason = EXPECTED_FAILURES.get((result["app"], trigger["kind"])), str(trigger.get("why"))
+            if not expected or expected not in reason:
+                yield f"{result['app']}: {trigger['kind']}: {reason}"
+
+
 if __name__ == "__main__":
     folder, *arguments = sys.argv[1:]
     with running() as cluster:
-        info = cluster.info
+        info, results, summary = cluster.info, cluster.data_dir / "results.jsonl", cluster.data_dir / "summary.txt"
         keys = {"AWS_ACCESS_KEY_ID": info["access_key_id"], "AWS_SECRET_ACCESS_KEY": info["secret_access_key"]}
-        runner = [
-            sys.executable,
-            f"{folder}/run.py",
-            "--endpoint",
-            info["endpoint"],
-            "--out",
-            str(cluster.data_dir / "results.jsonl"),
-        ]
-        sys.exit(
-            subprocess.run(runner + (arguments or ["--list", "public.txt"]), env={**os.environ, **keys}).returncode
-        )
+        options = ["--endpoint", info["endpoint"], "--out", results, "--summary", summary]
+        options += arguments or ["--list", "public.txt"]
+        subprocess.run([sys.executable, f"{folder}/run.py", *options], env=os.environ | keys, check=True)
+        found = list(failures(map(json.loads, results.read_text().splitlines()), summary.read_text()))
+    sys.exit("\n".join(found) or 0)
