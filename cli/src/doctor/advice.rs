@@ -28,7 +28,7 @@ impl Problem<'_> {
             ),
             Self::MissingRole(role) => format!("start one, or join a machine with --role {role}"),
             Self::NoLeader => "bring controllers back. If they run, see docs/operate/multi-node.md, \"Slow machines and links\"; if not, docs/operate/operations.md, \"Most controllers are lost\"".into(),
-            Self::NoSpareController => "have three running controllers: `hearth token create` prints the command for a new machine".into(),
+            Self::NoSpareController => "have three running controllers: after `hearth init`, `hearth token create` prints the command for a new machine; `hearth up` runs on one machine only".into(),
             Self::MixedReleases => "run `hearth upgrade` on each machine that `hearth nodes` shows with the older one".into(),
             Self::StorageDown => "run `hearth doctor` on that machine; if its data is lost, see docs/operate/backup.md".into(),
             Self::ObjectServerDown => "start that server, or correct `[objects]` in /etc/hearth/storage.toml".into(),

@@ -235,7 +235,12 @@ fn check_runtimes(report: &mut Report, nodes: &[NodeSummary]) {
         );
     }
     let names: Vec<&str> = all.into_iter().map(String::as_str).collect();
-    report.otherwise_ok("runtimes", format!("all workers have {}", names.join(", ")));
+    // Workers of `hearth up` also report the runtimes that they install on first use.
+    let text = format!(
+        "all workers offer {}; `hearth runtime list` shows the installed ones",
+        names.join(", ")
+    );
+    report.otherwise_ok("runtimes", text);
 }
 
 async fn check_names(report: &mut Report, context: &ClusterContext) {
