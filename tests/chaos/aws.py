@@ -70,7 +70,8 @@ def call(endpoint, method, path, body=b"", headers=None, timeout=12.0, service="
         sent = True
         response = connection.getresponse()
         content = response.read()
-        pool[endpoint] = connection
+        if not response.will_close:
+            pool[endpoint] = connection
         return Answer(response.status, content, {k.lower(): v for k, v in response.getheaders()})
     except (OSError, http.client.HTTPException) as error:
         if connection:

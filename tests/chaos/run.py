@@ -127,6 +127,18 @@ def inflict(cluster, load, faults, minutes):
     return windows
 
 
+def record_thread_errors():
+    """Returns a list that gets a line for each thread that ends with an exception, and so stops its part of the load."""
+    errors = []
+
+    def record(failure):
+        errors.append(f"a client crashed: {failure.exc_value!r}")
+        threading.__excepthook__(failure)
+
+    threading.excepthook = record
+    return errors
+
+
 def main():
     if os.geteuid() != 0:
         raise SystemExit("chaos: namespaces and sandboxes need root")
@@ -134,7 +146,7 @@ def main():
     base = ROOT / "target" / "chaos" / str(os.getpid())
     base.mkdir(parents=True)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    net = Net()
+    net, thread_errors = Net(), record_thread_errors()
     cluster = None
     try:
         net.start()
@@ -160,6 +172,7 @@ def main():
             cluster.stop()
         net.stop()
     result = report.judge(cluster, load, windows, found, begun, ended)
+    result["broken"] += thread_errors
     report.add_records(result, load.streams, windows, records)
     with open(base / "failures.json", "w") as file:
         for stream in (*load.streams, load.cold):

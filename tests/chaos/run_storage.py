@@ -18,7 +18,7 @@ from load import PYTHON, Stream, python_right, zipped
 from net import Net
 from nodes import ROOT
 from registers import Items, Objects
-from run import CALM_S, expect, inflict
+from run import CALM_S, expect, inflict, record_thread_errors
 from transfers import Bank
 
 PAUSE_LIMIT_S = 35
@@ -84,12 +84,14 @@ def main():
     base = ROOT / "target" / "chaos" / str(os.getpid())
     base.mkdir(parents=True)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    thread_errors = record_thread_errors()
     with contextlib.ExitStack() as cleanup:
         cleanup.callback((net := Net()).stop)
         cleanup.callback((cluster := StorageCluster(net.start(), base)).stop)
         cluster.start()
         load = Load(cluster.endpoints())
         result = judge(load, load.run(cluster, faults, minutes))
+    result["broken"] += thread_errors
     (base / "report.json").write_text(json.dumps(result, indent=1))
     for window in result["faults"]:
         print(f"{window['fault']:<56}{window['node']:<4}writes paused for {window['writes_paused_s']} s")
