@@ -57,6 +57,8 @@ def change(chance, template, number):
     if any(declared["Type"] == "AWS::Lambda::EventSourceMapping" for declared in resources.values()):
         # A new mapping needs a role that may read its source, and use the key of a stream.
         excluded += ["ManagedPolicyArns", "Policies", "StreamEncryption"]
+        # As on AWS, it also needs a queue whose visibility timeout is at least the function's timeout.
+        excluded += ["VisibilityTimeout", "Timeout"]
     if "RedrivePolicy" in json.dumps(resources):
         # As on AWS, a queue cannot get its redrive policy back after its dead-letter queue has denied it.
         excluded += ["RedriveAllowPolicy"]
