@@ -8,13 +8,19 @@ use crate::stacks::find;
 use crate::text::StoredText;
 
 /// The number of event sequence numbers per millisecond.
-pub(crate) const PER_MS: u64 = 1_000;
+const PER_MS: u64 = 1_000;
 /// The number of events per page.
 const PAGE: usize = 100;
 
 /// Returns the name of an event's document. Names of newer events come first.
 pub(crate) fn document(unique: &str, number: u64) -> String {
     format!("{unique}/{:016x}", u64::MAX - number)
+}
+
+/// Returns the number of the event after `last`. It is greater even if this gateway's clock is
+/// behind, so the event neither replaces nor precedes an earlier one.
+pub(crate) fn next_number(last: u64, now_ms: u64) -> u64 {
+    (now_ms * PER_MS).max(last + PER_MS)
 }
 
 /// Returns the number in the name of an event's document.

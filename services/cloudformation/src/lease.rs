@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::Poll;
 use std::time::Duration;
 
+use futures::lock::{Mutex, MutexGuard};
 use hearth_kit::{Context, Error, transact};
 
 use crate::documents::{Operation, Stack};
@@ -38,10 +39,11 @@ impl From<&Operation> for Heartbeat {
 /// The right of the gateway `owner` to run the operation of a stack.
 pub(crate) struct OperationLease<'a> {
     cx: &'a Context,
-    stack: &'a str,
-    owner: &'a str,
+    pub(crate) stack: &'a str,
+    pub(crate) owner: &'a str,
     /// The time at which the last stored heartbeat was sent.
     renewed_ms: AtomicU64,
+    completion: Mutex<()>,
 }
 
 impl<'a> OperationLease<'a> {
@@ -57,6 +59,7 @@ impl<'a> OperationLease<'a> {
             stack,
             owner,
             renewed_ms: AtomicU64::new(0),
+            completion: Mutex::new(()),
         };
         let is_acquired = lease.renew_if(|one| Heartbeat::from(one) == *seen).await?;
         Ok(is_acquired.then_some(lease))
@@ -68,12 +71,18 @@ impl<'a> OperationLease<'a> {
             self.cx.platform.wait(HEARTBEAT_INTERVAL).await;
             match self.renew_if(|one| one.owner == self.owner).await {
                 Ok(true) => {}
-                Ok(false) => return,
+                Ok(false) => return drop(self.completion.lock().await),
                 Err(error) => {
                     tracing::info!(stack = self.stack, %error, "a heartbeat was not stored");
                 }
             }
         }
+    }
+
+    /// Keeps [`Self::keep_alive`] from returning until the guard is dropped, so that the owner can
+    /// still publish the final status after it has ended the operation.
+    pub(crate) async fn begin_completion(&self) -> MutexGuard<'_, ()> {
+        self.completion.lock().await
     }
 
     /// Runs `work`, but cancels it with an error instead of continuing it without a lease.

@@ -305,15 +305,15 @@ impl OperationRun<'_> {
 
     /// Returns the name of the next event's document.
     pub(crate) fn event_name(&self) -> String {
-        let now = self.cx.platform.unix_ms() * events::PER_MS;
-        let later = |last: u64| Some(now.max(last + events::PER_MS));
+        let now_ms = self.cx.platform.unix_ms();
+        let later = |last: u64| Some(events::next_number(last, now_ms));
         let last = self
             .last_event
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, later);
         events::document(
             self.stack.unique(),
             // Harmless: the update function always returns a value.
-            now.max(last.unwrap_or(0) + events::PER_MS),
+            events::next_number(last.unwrap_or(0), now_ms),
         )
     }
 }

@@ -192,7 +192,7 @@ pub(crate) async fn store_new(cx: &Context, stack: &Stack, reason: &str) -> Resu
         .operation
         .as_ref()
         .and_then(|operation| operation.token.clone());
-    let number = cx.platform.unix_ms() * events::PER_MS;
+    let number = events::next_number(0, cx.platform.unix_ms());
     plan.write(NewDocument::new(
         &events::document(stack.unique(), number),
         &event(
@@ -346,7 +346,8 @@ pub(crate) async fn begin(
         found.value.settings.origin.clone_from(&cx.request.origin);
         change(&mut found.value);
         plan.replace(&found)?;
-        let number = cx.platform.unix_ms() * events::PER_MS;
+        let last = events::last(cx, stack.unique()).await?;
+        let number = events::next_number(last, cx.platform.unix_ms());
         let event = event(
             cx,
             &found.value,

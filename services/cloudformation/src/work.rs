@@ -12,7 +12,7 @@ use futures::future::{Either, select};
 use futures::stream::FuturesUnordered;
 use hearth_core::ids::AccountId;
 use hearth_kit::cloudformation::StackInfo;
-use hearth_kit::{BackgroundTaskFuture, Context, Error, NewDocument, StoredDocument};
+use hearth_kit::{BackgroundTaskFuture, Context, Error, NewDocument, StoredDocument, transact};
 use parking_lot::Mutex;
 
 use crate::access::PRINCIPAL;
@@ -99,7 +99,7 @@ async fn run_operation(cx: Context, key: StackKey, me: String, seen: Heartbeat) 
     let attempts = async {
         for _ in 0..ATTEMPTS {
             // Each attempt resumes from the stored state.
-            let Err(error) = lease.guard(Box::pin(steps(&cx, &name, &me))).await else {
+            let Err(error) = lease.guard(Box::pin(steps(&cx, &lease))).await else {
                 return;
             };
             let error = error.log_text();
@@ -112,16 +112,16 @@ async fn run_operation(cx: Context, key: StackKey, me: String, seen: Heartbeat) 
 }
 
 /// Runs all steps of an operation, and of the rollback that may follow.
-async fn steps(owner: &Context, name: &str, me: &str) -> Result<(), Error> {
+async fn steps(owner: &Context, lease: &OperationLease<'_>) -> Result<(), Error> {
     loop {
-        let Some(found) = owner.get::<Stack>(name).await? else {
+        let Some(found) = owner.get::<Stack>(lease.stack).await? else {
             return Ok(());
         };
         let stack = &found.value;
         let Some(operation) = stack
             .operation
             .as_ref()
-            .filter(|operation| operation.owner == me)
+            .filter(|operation| operation.owner == lease.owner)
         else {
             return Ok(());
         };
@@ -169,7 +169,7 @@ async fn steps(owner: &Context, name: &str, me: &str) -> Result<(), Error> {
             };
             change(owner, &run, &stack.status, None, clear_target).await?;
         } else if let Some((end, failures, outputs)) = phases(owner, &run).await? {
-            return finish(owner, &run, end, &failures, outputs).await;
+            return finish(owner, lease, &run, end, &failures, outputs).await;
         }
     }
 }
@@ -340,7 +340,8 @@ fn failure_summary(run: &OperationRun<'_>, failures: &Failures) -> String {
     )
 }
 
-/// Changes the stack and stores an event about its status.
+/// Changes the stack, and stores the event about a new status in the same transaction, because
+/// clients such as SAM CLI wait for the event and not for the status.
 async fn change(
     owner: &Context,
     run: &OperationRun<'_>,
@@ -348,7 +349,12 @@ async fn change(
     reason: Option<String>,
     mut change: impl FnMut(&mut Stack) + Send,
 ) -> Result<(), Error> {
-    let changed = owner.update::<Stack, _>(&run.stack.name, |found| {
+    let token = run.operation.token.clone();
+    let event = event(owner, run.stack, status, reason, token);
+    let is_new = transact!(owner, |plan| {
+        let Some(mut found) = owner.get::<Stack>(&run.stack.name).await? else {
+            return Ok(());
+        };
         // A creation that a deletion has interrupted must not overwrite that deletion.
         let stored = found.value.operation.as_ref();
         if stored.is_none_or(|operation| operation.id != run.operation.id) {
@@ -356,21 +362,15 @@ async fn change(
         }
         let is_new = found.value.status != status;
         status.clone_into(&mut found.value.status);
-        found.value.reason.clone_from(&reason);
+        found.value.reason.clone_from(&event.reason);
         change(&mut found.value);
-        Ok(is_new)
-    });
-    if changed.await? == Some(true) {
-        let event = event(
-            owner,
-            run.stack,
-            status,
-            reason,
-            run.operation.token.clone(),
-        );
-        let mut plan = owner.plan();
-        plan.write(NewDocument::new(&run.event_name(), &event))?;
-        owner.commit(plan).await?;
+        plan.replace(&found)?;
+        if is_new {
+            plan.write(NewDocument::new(&run.event_name(), &event))?;
+        }
+        is_new
+    })?;
+    if is_new {
         notices::publish_event(owner, run.stack, &event).await;
     }
     Ok(())
@@ -424,6 +424,7 @@ async fn record_execution_result(
 /// Completes the operation.
 async fn finish(
     owner: &Context,
+    lease: &OperationLease<'_>,
     run: &OperationRun<'_>,
     end: OperationOutcome,
     failures: &Failures,
@@ -492,6 +493,7 @@ async fn finish(
     let retained = retained.flat_map(|one| [&one.original, &one.processed]);
     let retained: Vec<&StoredText> = retained.chain(&planned).collect();
     StoredText::delete_unused(owner, stack.unique(), &retained).await?;
+    let _completion = lease.begin_completion().await;
     change(owner, run, status, reason, settle).await
 }
 

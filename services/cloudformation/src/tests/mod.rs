@@ -1,5 +1,6 @@
 //! End-to-end stack operations on the in-memory platform, using the real parameter service.
 
+mod leases;
 mod resources;
 mod updates;
 
@@ -42,7 +43,8 @@ pub(crate) async fn call(cx: &Context, operation: &str, input: Value) -> Map<Str
     response.unwrap_or_else(|failure| panic!("{operation}: {failure}"))
 }
 
-/// Lets a gateway work until the stack has no operation, and returns the stack's status.
+/// Lets a gateway work until the stack has no operation, and returns the stack's status. The last
+/// event must report that status.
 pub(crate) async fn settle(cx: &Context, name: &str) -> String {
     let work = crate::work::work(cx.clone());
     let status = async {
@@ -62,6 +64,10 @@ pub(crate) async fn settle(cx: &Context, name: &str) -> String {
             };
             let status = text(&stacks["Stacks"][0]["StackStatus"]);
             if !status.ends_with("_IN_PROGRESS") {
+                let events = call(cx, "DescribeStackEvents", json!({ "StackName": name })).await;
+                let last = &events["StackEvents"][0];
+                assert_eq!(last["PhysicalResourceId"], last["StackId"], "{last}");
+                assert_eq!(last["ResourceStatus"], status);
                 return status;
             }
         }
@@ -276,47 +282,6 @@ fn a_deletion_at_any_step_of_a_creation_leaves_nothing() {
             let apis = apis.get("Items").and_then(Value::as_array);
             assert_eq!(apis.map_or(0, Vec::len), 0, "cut {cut}");
         });
-    }
-}
-
-#[test]
-fn a_gateway_that_resumes_after_a_takeover_changes_nothing() {
-    let update = |name: &str| json!({ "StackName": "s", "TemplateBody": template(name, name, "") });
-    let deletion = json!({ "StackName": "s" });
-    for (operation, input, next) in [
-        ("UpdateStack", update("uno"), "UpdateStack"),
-        ("DeleteStack", deletion, "CreateStack"),
-    ] {
-        for cut in 0..40 {
-            block_on(async {
-                let (memory, cx) = platform();
-                memory.yield_before_transactions();
-                let turns = async |count| {
-                    for _ in 0..count {
-                        cx.platform.wait(std::time::Duration::ZERO).await;
-                    }
-                };
-                let state = async || {
-                    let events =
-                        call(&cx, "DescribeStackEvents", json!({ "StackName": "s" })).await;
-                    let values = ["one", "uno", "two"].map(|name| parameter(&cx, name));
-                    (futures::future::join_all(values).await, events)
-                };
-                call(&cx, "CreateStack", update("one")).await;
-                settle(&cx, "s").await;
-
-                call(&cx, operation, input.clone()).await;
-                let mut paused = crate::work::work(cx.clone());
-                select(&mut paused, pin!(turns(cut))).await;
-                settle(&cx, "s").await;
-                call(&cx, next, update("one")).await;
-                settle(&cx, "s").await;
-
-                let before = state().await;
-                select(paused, pin!(turns(40))).await;
-                assert_eq!(state().await, before, "{operation}, cut {cut}");
-            });
-        }
     }
 }
 
