@@ -192,6 +192,8 @@ impl LeaderTerm {
                 change = changes.recv() => self.on_change(change),
                 Some(done) = self.proposals.tasks.join_next() => match done {
                     Ok(done) => self.on_done(done),
+                    // The runtime is shutting down.
+                    Err(error) if error.is_cancelled() => return,
                     Err(error) => {
                         // The proposal's result is lost, so restart the leader task with fresh
                         // state.
