@@ -288,11 +288,8 @@ impl Leases {
     ) {
         let messages = match self.commit(&chosen, &step, now).await {
             Ok(messages) => messages,
-            // Ignore a send failure: it only means that the consumer has disconnected.
-            Err(error) => {
-                return // Harmless: if the consumer has left, its messages are released below.
-drop(consumer.send(Err(error)));
-            }
+            // Harmless: a send failure only means that the consumer has disconnected.
+            Err(error) => return drop(consumer.send(Err(error))),
         };
         let leases: Vec<LeaseId> = messages.iter().map(|(one, _)| one.lease_id()).collect();
         let (taken, mut so_far) = watch::channel(0);
