@@ -285,6 +285,7 @@ fn waits(record: &InvocationRecord) -> impl Iterator<Item = Advice> {
     ]
     .into_iter()
     .filter(|(_, us, _)| is_notable(record, *us))
+    .filter(|(kind, ..)| *kind != "ColdStart" || record.outcome != Outcome::InitError)
     .map(|(kind, us, text)| advice(kind, "Info", format!("{} {text}", duration(us))))
 }
 
@@ -352,6 +353,19 @@ mod tests {
             .into_iter()
             .filter_map(|one| one.text)
             .collect()
+    }
+
+    #[test]
+    fn a_failed_init_phase_gets_no_advice_about_its_duration() {
+        for (outcome, expected) in [(Outcome::Error, 1), (Outcome::InitError, 0)] {
+            let mut record = InvocationRecord {
+                outcome,
+                duration_us: 900_000,
+                ..InvocationRecord::default()
+            };
+            record.phases.init_us = 800_000;
+            assert_eq!(waits(&record).count(), expected, "{outcome:?}");
+        }
     }
 
     #[test]
