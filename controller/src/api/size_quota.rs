@@ -19,8 +19,8 @@ use crate::shares::{self, QuotaService, StateGrowth};
 use crate::state::command::Command;
 
 /// A transaction that changes or deletes a document may exceed its size quota (use the overdraft)
-/// if it adds at most this many bytes. That is enough to attach a policy that denies access, or to
-/// schedule a deletion.
+/// if it adds at most this many bytes besides [`PROGRESS_KINDS`]. That is enough to attach a policy
+/// that denies access, or to schedule a deletion.
 const SMALL_CHANGE_BYTES: i64 = 2_048;
 /// Kinds of documents that record the progress of an already accepted operation, such as the
 /// deletion of a stack. They may exceed the size quota (use the overdraft), so that the operation
@@ -146,22 +146,27 @@ fn growth_of_documents<'a>(
     let writes: BTreeMap<_, _> = writes.map(|write| (&write.key, &write.content)).collect();
     let mut added: BTreeMap<QuotaService<'a>, i64> = BTreeMap::new();
     let (mut changes_existing, mut is_progress, mut is_step) = (false, true, false);
+    let mut other_bytes = 0;
     for (key, new) in writes {
         let size = |content| DocumentSizes::document_bytes(&key.name, content).cast_signed();
         let old = documents.get(account, key).map(|old| &old.content);
-        *added.entry(QuotaService::from_kind(&key.kind)).or_default() +=
-            new.as_ref().map_or(0, size) - old.map_or(0, size);
+        let bytes = new.as_ref().map_or(0, size) - old.map_or(0, size);
+        *added.entry(QuotaService::from_kind(&key.kind)).or_default() += bytes;
         changes_existing |= old.is_some();
         is_step |= old.is_some() && STEP_KINDS.contains(&key.kind.as_str());
-        is_progress &= PROGRESS_KINDS.contains(&key.kind.as_str());
+        if !PROGRESS_KINDS.contains(&key.kind.as_str()) {
+            is_progress = false;
+            other_bytes += bytes;
+        }
     }
+    let is_small_change = changes_existing && other_bytes <= SMALL_CHANGE_BYTES;
     let total: i64 = added.values().sum();
     added.retain(|_, bytes| total > 0 && *bytes > 0);
     let growth = |(service, bytes): (QuotaService<'a>, i64)| StateGrowth {
         account,
         service,
         bytes: bytes.unsigned_abs(),
-        may_overdraw: is_progress || is_step || (changes_existing && total <= SMALL_CHANGE_BYTES),
+        may_overdraw: is_progress || is_step || is_small_change,
     };
     added.into_iter().map(growth).collect()
 }
@@ -287,6 +292,25 @@ mod tests {
             );
         }
         assert_eq!(submit(&mut machine, &stack("new", Some(400))), Ok(()));
+    }
+
+    #[test]
+    fn progress_does_not_count_against_the_small_change_in_its_transaction() {
+        let mut machine = ReplicatedState::default();
+        fill(&mut machine, &account(), "cloudformation/stack");
+        let with_event = |name: &str, bytes| {
+            let mut command = write(&account(), "cloudformation/stack", name, Some(bytes));
+            let event = write(&account(), "cloudformation/event", name, Some(1_900));
+            if let (Command::Transact { transaction }, Command::Transact { transaction: other }) =
+                (&mut command, event)
+            {
+                transaction.writes.extend(other.writes);
+            }
+            command
+        };
+        assert_eq!(submit(&mut machine, &with_event("0", 1_900)), Ok(()));
+        assert!(submit(&mut machine, &with_event("1", 5_000)).is_err());
+        assert!(submit(&mut machine, &with_event("new", 400)).is_err());
     }
 
     #[test]
