@@ -326,6 +326,7 @@ impl Leases {
         }
     }
 
+    /// Commits the leases, and returns the messages that got one, with their payloads.
     async fn commit(
         &self,
         chosen: &[LeaseId],
@@ -336,7 +337,12 @@ impl Leases {
             .consensus
             .change(command_for_all(chosen, step, now))
             .await?;
-        // The payloads can be read locally, because this leader has just applied the lease command.
+        // If the leadership has moved meanwhile, the new leader has applied the command first.
+        if let Err(error) = self.consensus.wait_until_applied(epoch).await {
+            let leases = chosen.iter().map(|&lease| LeaseId { epoch, ..lease });
+            self.release(&Vec::from_iter(leases)).await;
+            return Err(retry_elsewhere_error(&error.to_string()));
+        }
         Ok(self.consensus.read(|machine| {
             let numbers = chosen.iter().map(|lease| lease.number);
             let messages = numbers.filter_map(|number| machine.message(number));

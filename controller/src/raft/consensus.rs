@@ -228,7 +228,8 @@ impl<M: Machine> Consensus<M> {
         self.inner.initialize(members, members.len() / 2 + 1).await
     }
 
-    /// Commits and applies a command on the current leader.
+    /// Commits and applies a command on the current leader. If that is another node, this one may
+    /// not have applied the command yet: see [`Consensus::wait_until_applied`].
     pub async fn propose(
         &self,
         command: impl Into<Bytes>,
@@ -257,6 +258,12 @@ impl<M: Machine> Consensus<M> {
     /// following [`Consensus::read`] is linearizable. Returns the log index that it waited for.
     pub async fn read_index(&self) -> Result<u64, ReadError> {
         self.inner.read_index().await
+    }
+
+    /// Waits until this node has applied the committed entry `index`. Fails with
+    /// [`ReadError::Behind`] after the request timeout.
+    pub async fn wait_until_applied(&self, index: u64) -> Result<(), ReadError> {
+        self.inner.wait_until_applied(index).await
     }
 
     /// Reads this node's copy of the state, which may be stale; see [`Consensus::read_index`]. No

@@ -150,10 +150,16 @@ impl<M: Machine> ConsensusInner<M> {
             }
             Ok(Err(_)) | Err(_) => return Err(no_leader()),
         };
+        self.wait_until_applied(needed).await?;
+        Ok(needed)
+    }
+
+    /// Waits until this node has applied the entry with the index `needed`.
+    pub(super) async fn wait_until_applied(&self, needed: u64) -> Result<(), ReadError> {
         let mut applied = self.cell.applied();
         let caught_up = applied.wait_for(|applied| *applied >= needed);
         match tokio::time::timeout(self.limits.request_timeout, caught_up).await {
-            Ok(Ok(_)) => Ok(needed),
+            Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(ReadError::Behind {
                 needed,
                 applied: *self.cell.applied().borrow(),

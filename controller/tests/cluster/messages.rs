@@ -1,9 +1,10 @@
 //! Tests of the message log on several controllers.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 
+use futures::future::join_all;
 use hearth_core::ids::UnixMs;
 use hearth_core::messages::{Message, MessageChange, MessageOutcome, MessagePhase, MessageStep};
 use hearth_proto::internal::v1 as pb;
@@ -294,6 +295,62 @@ async fn a_new_cluster_has_one_group_with_the_leader_of_the_metadata() {
 }
 
 const HOUR_MS: i64 = 3_600_000;
+
+/// Drains the leader of the first group until another controller leads it.
+async fn transfer_leadership(cluster: &Cluster) {
+    let leader = || cluster.nodes[&1].controller().message_leaders()[0];
+    let id = until("the group has a leader", async || leader()).await;
+    let drain = async |undo| {
+        let role = "controller".to_owned();
+        let request = pb::DrainRequest { role, id, undo };
+        until("the drain is changed", async || {
+            cluster.admin(1).drain(request.clone()).await.ok()
+        })
+        .await;
+    };
+    drain(false).await;
+    until("another leader", async || leader().filter(|new| *new != id)).await;
+    drain(true).await;
+}
+
+/// A lease that no consumer gets hides its message for the visibility timeout, which may be hours.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn consumers_get_every_lease_while_the_leadership_is_transferred() {
+    const CONSUMERS: u64 = 6;
+    let cluster = Cluster::start_with(3, one_group).await;
+    let is_done = AtomicBool::new(false);
+    let consume = async |number: u64| {
+        let (at, queue) = (1 + number % 3, format!("q{number}"));
+        let request = pb::LeaseMessagesRequest {
+            only: Some(target(&queue)),
+            lease_ms: u32::try_from(HOUR_MS).unwrap(),
+            ..lease_request(0, 1)
+        };
+        append_to(&cluster, at, message(&queue, &queue, "")).await;
+        let mut attempts = 0;
+        while !is_done.load(Relaxed) {
+            let (message, _) = until("the queue's message is visible", async || {
+                lease_by(&cluster, at, request.clone()).await.ok()?.pop()
+            })
+            .await;
+            attempts += 1;
+            assert_eq!(message.progress.attempts, attempts);
+            let step = MessageStep::Return {
+                due: UnixMs(0),
+                counts: true,
+                reason: None,
+            };
+            change(&cluster, at, &message, step).await.unwrap();
+        }
+    };
+    let transfers = async {
+        for _ in 0..8 {
+            transfer_leadership(&cluster).await;
+        }
+        is_done.store(true, Relaxed);
+    };
+    tokio::join!(join_all((0..CONSUMERS).map(consume)), transfers);
+}
 
 /// Consumers keep working while all controllers are down. They must be able to renew their expired
 /// leases for a while after the message log is back.
