@@ -11,7 +11,9 @@ use hearth_core::control::VersionChange;
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::ids::AccountId;
 use hearth_core::logs::LogGroup;
-use hearth_core::store::{DocumentSizes, DocumentType as _, Documents, Transaction};
+use hearth_core::store::{DocumentSizes, DocumentType as _, Documents, JsonBody, Transaction};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::operations::Operations;
 use crate::machine::ReplicatedState;
@@ -34,6 +36,20 @@ const PROGRESS_KINDS: [&str; 4] = [
 /// Kinds of documents that each step of a running workflow changes. Such a step may exceed the size
 /// quota too, because only its end frees the workflow's bytes.
 const STEP_KINDS: [&str; 2] = ["states/execution", "states/map-run"];
+/// A stack with a running operation has steps too. They add its outputs, or the reason of a failure.
+const STACK_KIND: &str = "cloudformation/stack";
+
+/// The part of a stack's document that tells whether an operation runs.
+#[derive(Deserialize)]
+struct StackState {
+    operation: Option<IgnoredAny>,
+}
+
+/// Whether a change of this existing document is a step of work that was accepted before.
+fn is_running(kind: &str, body: &JsonBody) -> bool {
+    STEP_KINDS.contains(&kind)
+        || kind == STACK_KIND && matches!(body.read(), Ok(StackState { operation: Some(_) }))
+}
 
 impl Operations {
     /// Rejects a command that would exceed a share of the state.
@@ -153,7 +169,7 @@ fn growth_of_documents<'a>(
         let bytes = new.as_ref().map_or(0, size) - old.map_or(0, size);
         *added.entry(QuotaService::from_kind(&key.kind)).or_default() += bytes;
         changes_existing |= old.is_some();
-        is_step |= old.is_some() && STEP_KINDS.contains(&key.kind.as_str());
+        is_step |= old.is_some_and(|old| is_running(&key.kind, &old.body));
         if !PROGRESS_KINDS.contains(&key.kind.as_str()) {
             is_progress = false;
             other_bytes += bytes;
@@ -189,7 +205,7 @@ fn attaches(change: &FunctionSettingsChange) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use hearth_core::store::{DocumentContent, DocumentWrite, JsonBody, Key};
+    use hearth_core::store::{DocumentContent, DocumentWrite, Key};
 
     use super::*;
     use crate::machine::encode;

@@ -4,7 +4,10 @@ the store."""
 import base64
 import hashlib
 import json
+import secrets
 import shutil
+import urllib.parse
+import urllib.request
 
 import pytest
 from botocore.exceptions import ClientError
@@ -12,6 +15,7 @@ from botocore.exceptions import ClientError
 from support.at_rest import restored
 from support.harness import Cluster, create, hearth, invoke, run_hearth, until
 from support.principals import create_role
+from support.stacks import ended
 
 APP = {"app.py": "def handler(event, context):\n    return 'ok'\n"}
 # It does not repeat itself, so compression in a database would not hide it.
@@ -119,3 +123,38 @@ def test_open_sign_up_does_not_stop_deployments_or_deletions(tmp_path):
         for number in range(3):
             cognito.admin_delete_user(UserPoolId=pool, Username=f"user-{number}")
         sign_up("later")
+
+
+def test_stack_operations_end_in_a_full_share(tmp_path):
+    handle = {"Handle": {"Type": "AWS::CloudFormation::WaitConditionHandle"}}
+    wait = {"Type": "AWS::CloudFormation::WaitCondition", "Properties": {"Handle": {"Ref": "Handle"}, "Timeout": 600}}
+    invalid = {"Type": "AWS::SQS::Queue", "DependsOn": "Wait", "Properties": {"QueueName": "not a name"}}
+    # The outputs, and the names in the reason of the rollback, each add 4 kB to their stack.
+    outputs = {f"Output{number}": {"Value": "x" * 200} for number in range(20)}
+    failing = {f"Queue{number}".ljust(200, "x"): invalid for number in range(20)}
+    templates = {
+        "CREATE_COMPLETE": {"Resources": {**handle, "Wait": wait}, "Outputs": outputs},
+        "ROLLBACK_COMPLETE": {"Resources": {**handle, "Wait": wait, **failing}},
+    }
+    names = {status: status.replace("_", "-") for status in templates}
+    with Cluster(tmp_path / "c", options='[controller.raft]\nstate_bytes = "8MiB"\n') as cluster:
+        formation = cluster.client(service="cloudformation")
+        for status, template in templates.items():
+            formation.create_stack(StackName=names[status], TemplateBody=json.dumps(template))
+        for size in (24_000, 2_000, 1):
+            with pytest.raises(ClientError, match="Storage limit exceeded"):
+                for number in range(500):
+                    filler = {"Metadata": {"Padding": secrets.token_hex(size)}, "Resources": handle}
+                    formation.create_stack(StackName=f"filler-{size}-{number}", TemplateBody=json.dumps(filler))
+
+        signal = json.dumps({"Status": "SUCCESS", "UniqueId": "1", "Reason": "", "Data": ""}).encode()
+        for status, name in names.items():
+            resource = formation.describe_stack_resource(StackName=name, LogicalResourceId="Handle")
+            path = urllib.parse.urlsplit(resource["StackResourceDetail"]["PhysicalResourceId"]).path
+            url = formation.meta.endpoint_url + path
+            urllib.request.urlopen(urllib.request.Request(url, signal, method="PUT"), timeout=30)
+            ended(formation, name, status)
+        for name in names.values():
+            stack_id = formation.describe_stacks(StackName=name)["Stacks"][0]["StackId"]
+            formation.delete_stack(StackName=name)
+            ended(formation, stack_id, "DELETE_COMPLETE")
