@@ -154,7 +154,11 @@ impl Controller {
     pub async fn shutdown(self) -> Result<(), ShutdownTimeout> {
         self.hand_over().await;
         let groups = self.messages.groups.iter();
-        join_all(groups.map(|group| group.consensus.hand_over())).await;
+        join_all(groups.clone().map(|group| group.consensus.hand_over())).await;
+        // The outcome of the last leases comes from the new leaders, so the server must still run.
+        let commits = join_all(groups.map(|group| group.leases.wait_for_commits()));
+        // Harmless: the messages of a lost lease are due again when it expires.
+        drop(tokio::time::timeout(TRANSFER_LIMIT, commits).await);
         self.shutdown_with_all().await
     }
 

@@ -1,6 +1,9 @@
 //! Leases the due messages of one Raft group to consumers. Consumers in the same wait queue are
 //! served one at a time, in request order, because two concurrent requests would otherwise choose
 //! the same message.
+//!
+//! A lease that no consumer gets hides its message until it expires, which takes up to 12 hours for
+//! a queue. So each lease is either delivered or released, also if the leadership moves meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +20,7 @@ use hearth_core::planted::{self, PlantedBug};
 use hearth_node::clock::SharedClock;
 use hearth_node::shutdown::Shutdown;
 use parking_lot::Mutex as StdMutex;
-use tokio::sync::{Mutex, oneshot, watch};
+use tokio::sync::{Mutex, RwLock, oneshot, watch};
 use tracing::info;
 
 use super::grace::LeaseGrace;
@@ -38,6 +41,12 @@ const LEASE_OF_TARGET_MAX_MS: u64 = 43_200_000;
 const IN_FLIGHT_MAX: usize = 120_000;
 /// Longest wait for a due message; shorter than the idle timeout of a load balancer.
 const WAIT_MAX: Duration = Duration::from_secs(20);
+/// How long a consumer waits for the commit of its lease, before it tries another controller.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the leader waits for that commit. Without a quorum, it comes when the quorum returns.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long it still waits once it shuts down.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 const ENDS: &str = "this controller is shutting down";
 
@@ -48,6 +57,8 @@ pub(crate) struct LeaseQuery {
     pub(crate) holder: NodeId,
     pub(crate) lease_ms: u64,
     pub(crate) wait: Duration,
+    /// The controller that has forwarded the request.
+    pub(crate) forwarder: Option<NodeId>,
 }
 
 /// Leased messages with their payloads, on their way to a consumer. Any that the consumer does not
@@ -77,6 +88,10 @@ pub(crate) struct Leases {
     clock: SharedClock,
     shutdown: Shutdown,
     lines: Arc<ConsumerQueues>,
+    /// The last controller whose forwarded requests were interrupted.
+    interrupted: watch::Sender<Option<NodeId>>,
+    /// Each commit of leases holds a read lock.
+    commits: Arc<RwLock<()>>,
 }
 
 /// The wait queues of consumers. Consumers of one message kind share a queue, and so do those of
@@ -146,6 +161,35 @@ impl Leases {
             clock,
             shutdown,
             lines: Arc::default(),
+            interrupted: watch::Sender::default(),
+            commits: Arc::default(),
+        }
+    }
+
+    /// Fails the requests from `forwarder` that still wait for a message.
+    pub(crate) fn interrupt(&self, forwarder: NodeId) {
+        self.interrupted.send_replace(Some(forwarder));
+    }
+
+    /// Waits for the commits of leases that are in progress.
+    pub(crate) async fn wait_for_commits(&self) {
+        let _exclusive = self.commits.write().await;
+    }
+
+    /// Returns the error of a waiting request, once this controller or its forwarder shuts down.
+    fn interruption(&self, forwarder: Option<NodeId>) -> impl Future<Output = Error> {
+        let mut interrupted = self.interrupted.subscribe();
+        async move {
+            loop {
+                tokio::select! {
+                    () = self.shutdown.cancelled() => break,
+                    Ok(()) = interrupted.changed() => {}
+                }
+                if *interrupted.borrow_and_update() == forwarder {
+                    break;
+                }
+            }
+            retry_elsewhere_error(ENDS)
         }
     }
 
@@ -155,6 +199,7 @@ impl Leases {
     pub(crate) async fn next(&self, mut query: LeaseQuery) -> Result<Option<LeasedBatch>, Error> {
         query.want.count = query.want.count.clamp(1, COUNT_MAX);
         let mut over = std::pin::pin!(tokio::time::sleep(query.wait.min(WAIT_MAX)));
+        let mut interruption = std::pin::pin!(self.interruption(query.forwarder));
         let line = self.lines.queue_for(&query.want);
         let turn = async {
             if query.wait.is_zero() {
@@ -166,7 +211,7 @@ impl Leases {
         let mut turn = tokio::select! {
             biased;
             turn = turn => turn,
-            () = self.shutdown.cancelled() => return Err(retry_elsewhere_error(ENDS)),
+            error = &mut interruption => return Err(error),
             () = &mut over => return Ok(None),
         };
         let mut applied = self.consensus.watch_applied();
@@ -204,7 +249,7 @@ impl Leases {
                 _ = applied.changed() => {}
                 _ = leadership.changed() => {}
                 () = tokio::time::sleep(until_due.unwrap_or(WAIT_MAX)) => {}
-                () = self.shutdown.cancelled() => return Err(retry_elsewhere_error(ENDS)),
+                error = &mut interruption => return Err(error),
                 () = &mut over => return Ok(None),
             }
         }
@@ -272,10 +317,10 @@ impl Leases {
         let (consumer, response) = oneshot::channel();
         let leasing = self.clone().lease_and_deliver(chosen, step, now, consumer);
         self.shutdown.spawn("lease of messages", leasing);
-        // Harmless: the task is dropped only at shutdown, which the returned error says.
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await;
         response
-            .await
-            .unwrap_or_else(|_| Err(retry_elsewhere_error(ENDS)))
+            .map_err(|_| retry_elsewhere_error("the lease was not committed in time"))?
+            .map_err(|_| retry_elsewhere_error(ENDS))?
     }
 
     /// Leases messages for a consumer, and releases those that it never takes.
@@ -333,10 +378,16 @@ impl Leases {
         step: &MessageStep,
         now: UnixMs,
     ) -> Result<Vec<(Message, Bytes)>, Error> {
-        let (epoch, _) = self
-            .consensus
-            .change(command_for_all(chosen, step, now))
-            .await?;
+        let _in_progress = self.commits.read().await;
+        let command = command_for_all(chosen, step, now);
+        let shutdown = async {
+            self.shutdown.cancelled().await;
+            tokio::time::sleep(SHUTDOWN_TIMEOUT).await;
+        };
+        let epoch = tokio::select! {
+            index = self.consensus.commit_within(&command, COMMIT_TIMEOUT) => index?,
+            () = shutdown => return Err(retry_elsewhere_error(ENDS)),
+        };
         // If the leadership has moved meanwhile, the new leader has applied the command first.
         if let Err(error) = self.consensus.wait_until_applied(epoch).await {
             let leases = chosen.iter().map(|&lease| LeaseId { epoch, ..lease });
@@ -427,6 +478,7 @@ mod tests {
             holder: NodeId(201),
             lease_ms: 300_000,
             wait: WAIT_MAX,
+            forwarder: None,
         };
         // The consumer disconnects while the lease is committed.
         let cancelled = tokio::time::timeout(Duration::ZERO, leases.next(query.clone())).await;

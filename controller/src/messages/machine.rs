@@ -6,6 +6,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use std::{io, mem};
 
 use bytes::Bytes;
@@ -20,8 +21,8 @@ use super::store::{DiskStore, FailureSignal};
 use super::transfer::{Generation, StateDirectory, StateExport, StateImport};
 use crate::raft::storage::Storage;
 use crate::raft::{
-    Consensus, Machine, ProposeError, RestoreError, StateInstaller, StateSink, StateStream,
-    WriteSnapshot,
+    CommittedCommand, Consensus, Machine, ProposeError, RestoreError, StateInstaller, StateSink,
+    StateStream, WriteSnapshot,
 };
 
 /// The format of snapshots.
@@ -274,13 +275,7 @@ impl Consensus<MessageMachine> {
         command: &Command,
         payload: Bytes,
     ) -> Result<(u64, Reply), Error> {
-        let proposed = self.propose_idempotent(record(command, payload)).await;
-        let proposed = proposed.map_err(|error| propose_error(&error))?;
-        let reply = serde_json::from_slice(&proposed.reply).map_err(|error| {
-            let text = format!("the message log's response cannot be read: {error}");
-            Error::new(ErrorCode::Unavailable, text)
-        })?;
-        Ok((proposed.index, reply))
+        decode_reply(self.propose_idempotent(record(command, payload)).await)
     }
 
     /// Commits state changes (steps) of messages. Returns the log index, and whether each change
@@ -294,6 +289,26 @@ impl Consensus<MessageMachine> {
             }
         }
     }
+
+    /// Commits a command without a payload, and returns its log index. It waits for the outcome for
+    /// at most `timeout`, which may be longer than the request timeout.
+    pub(super) async fn commit_within(
+        &self,
+        command: &Command,
+        timeout: Duration,
+    ) -> Result<u64, Error> {
+        let proposed = self.propose_idempotent_within(record(command, Bytes::new()), timeout);
+        decode_reply(proposed.await).map(|(index, _)| index)
+    }
+}
+
+fn decode_reply(proposed: Result<CommittedCommand, ProposeError>) -> Result<(u64, Reply), Error> {
+    let proposed = proposed.map_err(|error| propose_error(&error))?;
+    let reply = serde_json::from_slice(&proposed.reply).map_err(|error| {
+        let text = format!("the message log's response cannot be read: {error}");
+        Error::new(ErrorCode::Unavailable, text)
+    })?;
+    Ok((proposed.index, reply))
 }
 
 fn propose_error(error: &ProposeError) -> Error {

@@ -15,7 +15,7 @@ use hearth_core::messages::{
 };
 use hearth_core::store::Key;
 use hearth_node::clock::SharedClock;
-use hearth_node::grpc;
+use hearth_node::grpc::{self, ClusterChannel};
 use hearth_node::tls::NodeRole;
 use hearth_proto::ResponseStream;
 use hearth_proto::internal::v1 as pb;
@@ -35,6 +35,10 @@ const SKIP_MAX: usize = 256;
 /// Extra time allowed for a forwarded lease request, on top of the long-polling time that it asks
 /// for.
 const FORWARD_SLACK: Duration = Duration::from_secs(5);
+/// A controller that shuts down asks the leader to interrupt its forwarded lease requests. It repeats
+/// that after `INTERRUPT_PAUSE`, and cancels the requests after `INTERRUPT_TIMEOUT`.
+const INTERRUPT_PAUSE: Duration = Duration::from_millis(100);
+const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum messages per listing.
 const LIST_MAX: usize = 1_000;
 /// Bytes by which a payload may exceed the largest message content, because an SQS message also
@@ -140,7 +144,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         };
         let group = self.group(number)?;
         if !group.consensus.leadership().is_leader {
-            return self.lease_elsewhere(group, request).await;
+            return self.lease_elsewhere(number, request).await;
         }
         let request_body = request.into_inner();
         let skip = request_body.skip.into_iter().take(SKIP_MAX).map(target);
@@ -155,6 +159,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
             holder: NodeId(request_body.holder),
             lease_ms: u64::from(request_body.lease_ms),
             wait: Duration::from_millis(u64::from(request_body.wait_ms)),
+            forwarder: request_body.forwarder.map(NodeId),
         });
         let leased = leased.await.map_err(|error| to_status(&error))?;
         let messages = leased.into_iter().flatten().map(move |(message, payload)| {
@@ -166,6 +171,15 @@ impl pb::message_log_server::MessageLog for MessageLogService {
             })
         });
         Ok(Response::new(Box::pin(futures::stream::iter(messages))))
+    }
+
+    async fn interrupt_leases(
+        &self,
+        request: Request<pb::InterruptLeasesRequest>,
+    ) -> Result<Response<pb::InterruptLeasesReply>, Status> {
+        let pb::InterruptLeasesRequest { group, forwarder } = request.into_inner();
+        self.group(group)?.leases.interrupt(NodeId(forwarder));
+        Ok(Response::new(pb::InterruptLeasesReply {}))
     }
 
     async fn change(
@@ -418,24 +432,49 @@ impl MessageLogService {
         current.map_err(|error| to_status(&error))
     }
 
+    /// Forwards a lease request to the leader of its group.
     async fn lease_elsewhere(
         &self,
-        group: &MessageGroup,
+        group: u32,
         request: Request<pb::LeaseMessagesRequest>,
     ) -> Result<Response<ResponseStream<pb::LeasedMessage>>, Status> {
-        let leader = group.consensus.leader();
-        let leader = leader.filter(|(id, _)| *id != group.consensus.node_id());
+        let consensus = &self.group(group)?.consensus;
+        let forwarder = consensus.node_id();
+        let leader = consensus.leader().filter(|(id, _)| *id != forwarder);
         let Some((_, addr)) = leader.filter(|_| !is_forwarded(&request)) else {
             return Err(Status::unavailable("no leader of the group is known"));
         };
         let mut leader = MessageLogClient::new(self.controllers.channel(&addr)?);
-        let request_body = request.into_inner();
+        let mut request_body = request.into_inner();
+        request_body.forwarder = Some(forwarder);
         let wait = Duration::from_millis(u64::from(request_body.wait_ms)) + FORWARD_SLACK;
+        let interruption = pb::InterruptLeasesRequest { group, forwarder };
+        let interrupted = self.interrupt_at_shutdown(leader.clone(), interruption);
         let response = tokio::select! {
             response = grpc::with_deadline(leader.lease(forwarded(request_body)), wait) => response?,
-            () = self.stop.cancelled() => return Err(Status::unavailable("this controller is shutting down")),
+            () = interrupted => return Err(Status::unavailable("this controller is shutting down")),
         };
         Ok(Response::new(Box::pin(response.into_inner())))
+    }
+
+    /// Asks the leader to end a forwarded request once this controller shuts down, and returns if
+    /// that takes too long. To cancel the request would lose the leases of a response on its way.
+    async fn interrupt_at_shutdown(
+        &self,
+        mut leader: MessageLogClient<ClusterChannel>,
+        request: pb::InterruptLeasesRequest,
+    ) {
+        self.stop.cancelled().await;
+        // An interruption may arrive before the request that it is for.
+        let repeat = async {
+            while leader.interrupt_leases(request).await.is_ok() {
+                tokio::time::sleep(INTERRUPT_PAUSE).await;
+            }
+            // A leader that shuts down too accepts no new call, and ends the request by itself.
+            std::future::pending::<()>().await;
+        };
+        // Harmless: the caller cancels the request after the timeout.
+        drop(tokio::time::timeout(INTERRUPT_TIMEOUT, repeat).await);
     }
 }
 

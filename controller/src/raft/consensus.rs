@@ -234,7 +234,8 @@ impl<M: Machine> Consensus<M> {
         &self,
         command: impl Into<Bytes>,
     ) -> Result<CommittedCommand, ProposeError> {
-        self.inner.propose(command.into(), false).await
+        let timeout = self.inner.limits.request_timeout;
+        self.inner.propose(command.into(), false, timeout).await
     }
 
     /// Like [`Consensus::propose`], but proposes the command again if its outcome is unknown. The
@@ -244,7 +245,17 @@ impl<M: Machine> Consensus<M> {
         &self,
         command: impl Into<Bytes>,
     ) -> Result<CommittedCommand, ProposeError> {
-        self.inner.propose(command.into(), true).await
+        let timeout = self.inner.limits.request_timeout;
+        self.propose_idempotent_within(command, timeout).await
+    }
+
+    /// Like [`Consensus::propose_idempotent`], with `timeout` instead of the request timeout.
+    pub async fn propose_idempotent_within(
+        &self,
+        command: impl Into<Bytes>,
+        timeout: Duration,
+    ) -> Result<CommittedCommand, ProposeError> {
+        self.inner.propose(command.into(), true, timeout).await
     }
 
     /// Returns the highest command level (version of the command set) that every member can read.

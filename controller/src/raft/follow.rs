@@ -103,11 +103,12 @@ impl RetrySchedule {
 }
 
 impl<M: Machine> ConsensusInner<M> {
-    /// Proposes on whichever node leads, until the deadline.
+    /// Proposes on whichever node leads, for at most `timeout`.
     pub(super) async fn propose(
         &self,
         command: Bytes,
         repeatable: bool,
+        timeout: Duration,
     ) -> Result<CommittedCommand, ProposeError> {
         if command.len() > self.limits.max_command_bytes {
             return Err(self.too_large(command.len()));
@@ -119,15 +120,14 @@ impl<M: Machine> ConsensusInner<M> {
         let tries = self
             .propose_somewhere(command, repeatable, &sent)
             .instrument(span);
-        match tokio::time::timeout(self.limits.request_timeout, tries).await {
+        match tokio::time::timeout(timeout, tries).await {
             Ok(Ok(proposed)) => Ok(proposed),
             Ok(Err(RequestFailure::TooLarge(bytes))) => Err(self.too_large(bytes)),
             Ok(Err(RequestFailure::Unknown(detail))) => Err(ProposeError::OutcomeUnknown(detail)),
             Ok(Err(RequestFailure::NotLeader(leader))) => Err(ProposeError::NotLeader { leader }),
             Ok(Err(RequestFailure::Unavailable(detail))) => Err(ProposeError::Unavailable(detail)),
             Err(_) if sent.load(Ordering::Relaxed) => Err(ProposeError::OutcomeUnknown(format!(
-                "no response within {:?}",
-                self.limits.request_timeout
+                "no response within {timeout:?}"
             ))),
             Err(_) => Err(ProposeError::NotLeader {
                 leader: self.signals.leadership.borrow().leader.clone(),

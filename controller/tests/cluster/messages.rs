@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use futures::future::join_all;
 use hearth_core::ids::UnixMs;
 use hearth_core::messages::{Message, MessageChange, MessageOutcome, MessagePhase, MessageStep};
+use hearth_node::grpc::ClusterChannel;
 use hearth_proto::internal::v1 as pb;
 use pb::message_log_client::MessageLogClient;
 use tonic::{Code, Status};
@@ -70,7 +71,14 @@ async fn lease_by(
     at: u64,
     request: pb::LeaseMessagesRequest,
 ) -> Result<Vec<(Message, String)>, Status> {
-    let mut client = MessageLogClient::new(cluster.channel(at));
+    lease_through(cluster.channel(at), request).await
+}
+
+async fn lease_through(
+    channel: ClusterChannel,
+    request: pb::LeaseMessagesRequest,
+) -> Result<Vec<(Message, String)>, Status> {
+    let mut client = MessageLogClient::new(channel);
     let mut stream = client.lease(request).await?.into_inner();
     let mut leased = Vec::new();
     while let Some(one) = stream.message().await? {
@@ -90,18 +98,22 @@ async fn retry_until_leader<T>(request: impl AsyncFn() -> Result<T, Status>) -> 
     .await
 }
 
+fn change_request(message: &Message, step: MessageStep) -> pb::ChangeMessagesRequest {
+    let lease = message.lease_id();
+    let change = MessageChange { lease, step };
+    pb::ChangeMessagesRequest {
+        group: 0,
+        changes: vec![serde_json::to_vec(&change).unwrap().into()],
+    }
+}
+
 async fn change(
     cluster: &Cluster,
     at: u64,
     message: &Message,
     step: MessageStep,
 ) -> Result<bool, Status> {
-    let lease = message.lease_id();
-    let change = MessageChange { lease, step };
-    let request = pb::ChangeMessagesRequest {
-        group: 0,
-        changes: vec![serde_json::to_vec(&change).unwrap().into()],
-    };
+    let request = change_request(message, step);
     let reply = retry_until_leader(async || {
         let mut client = MessageLogClient::new(cluster.channel(at));
         client.change(request.clone()).await
@@ -313,43 +325,96 @@ async fn transfer_leadership(cluster: &Cluster) {
     drain(true).await;
 }
 
-/// A lease that no consumer gets hides its message for the visibility timeout, which may be hours.
+fn queue_request(queue: &str) -> pb::LeaseMessagesRequest {
+    pb::LeaseMessagesRequest {
+        only: Some(target(queue)),
+        lease_ms: u32::try_from(HOUR_MS).unwrap(),
+        ..lease_request(0, 1)
+    }
+}
+
+/// Receives the only message of a queue and returns it, again and again. Panics if the message
+/// gets a lease that this consumer does not receive.
+async fn consume(channel: ClusterChannel, queue: String, is_done: &AtomicBool) {
+    for attempts in 1.. {
+        let (message, _) = until("the queue's message is visible", async || {
+            let leased = lease_through(channel.clone(), queue_request(&queue)).await;
+            leased.ok()?.pop()
+        })
+        .await;
+        assert_eq!(message.progress.attempts, attempts);
+        if is_done.load(Relaxed) {
+            return;
+        }
+        let step = MessageStep::Return {
+            due: UnixMs(0),
+            counts: true,
+            reason: None,
+        };
+        let request = change_request(&message, step);
+        until("the message is returned", async || {
+            let mut client = MessageLogClient::new(channel.clone());
+            client.change(request.clone()).await.ok()
+        })
+        .await;
+    }
+}
+
+/// Runs `operations` on three controllers, each of which has two consumers.
+async fn beside_consumers(operations: impl AsyncFnOnce(&mut Cluster)) {
+    let mut cluster = Cluster::start_with(3, one_group).await;
+    let is_done = AtomicBool::new(false);
+    let mut consumers = Vec::new();
+    for number in 0..6 {
+        let (at, queue) = (1 + number % 3, format!("q{number}"));
+        append_to(&cluster, at, message(&queue, &queue, "")).await;
+        consumers.push(consume(cluster.channel(at), queue, &is_done));
+    }
+    tokio::join!(join_all(consumers), async {
+        operations(&mut cluster).await;
+        is_done.store(true, Relaxed);
+    });
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn consumers_get_every_lease_while_the_leadership_is_transferred() {
-    const CONSUMERS: u64 = 6;
-    let cluster = Cluster::start_with(3, one_group).await;
-    let is_done = AtomicBool::new(false);
-    let consume = async |number: u64| {
-        let (at, queue) = (1 + number % 3, format!("q{number}"));
-        let request = pb::LeaseMessagesRequest {
-            only: Some(target(&queue)),
-            lease_ms: u32::try_from(HOUR_MS).unwrap(),
-            ..lease_request(0, 1)
-        };
-        append_to(&cluster, at, message(&queue, &queue, "")).await;
-        let mut attempts = 0;
-        while !is_done.load(Relaxed) {
-            let (message, _) = until("the queue's message is visible", async || {
-                lease_by(&cluster, at, request.clone()).await.ok()?.pop()
-            })
-            .await;
-            attempts += 1;
-            assert_eq!(message.progress.attempts, attempts);
-            let step = MessageStep::Return {
-                due: UnixMs(0),
-                counts: true,
-                reason: None,
-            };
-            change(&cluster, at, &message, step).await.unwrap();
-        }
-    };
-    let transfers = async {
+    beside_consumers(async |cluster| {
         for _ in 0..8 {
-            transfer_leadership(&cluster).await;
+            transfer_leadership(cluster).await;
         }
-        is_done.store(true, Relaxed);
-    };
-    tokio::join!(join_all((0..CONSUMERS).map(consume)), transfers);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn consumers_get_every_lease_while_the_controllers_restart() {
+    beside_consumers(async |cluster| {
+        for id in [1, 2, 3, 1, 2, 3] {
+            cluster.stop(id).await;
+            cluster.start_node(id, true).await;
+            assert!(find(cluster, id, "q0").await.is_some());
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lease_that_is_committed_after_its_consumer_has_left_is_released() {
+    let mut cluster = Cluster::start_with(3, one_group).await;
+    append(&cluster, 1, "r", "payload").await;
+    let empty = retry_until_leader(async || lease_by(&cluster, 1, queue_request("empty")).await);
+    assert_eq!(empty.await.unwrap(), []);
+    let leader = || cluster.nodes[&1].controller().message_leaders()[0];
+    let leader = until("the group has a leader", async || leader()).await;
+    let followers = Vec::from_iter((1..=3).filter(|id| *id != leader));
+    for id in &followers {
+        cluster.stop(*id).await;
+    }
+    let failed = lease_by(&cluster, leader, queue_request("f")).await;
+    assert_eq!(failed.unwrap_err().code(), Code::Unavailable);
+    // With one follower, only the node that has the lease in its log can lead.
+    cluster.start_node(followers[0], true).await;
+    assert_eq!(leased(&cluster, leader).await.progress.attempts, 1);
 }
 
 /// Consumers keep working while all controllers are down. They must be able to renew their expired

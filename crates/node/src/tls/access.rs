@@ -47,6 +47,7 @@ const TABLE: &[AccessRule] = &[
     ("Catalog", "Watch", &[GATEWAY]),
     ("WorkerRegistry", "Session", &[WORKER]),
     ("MessageLog", "Lease", &[CONTROLLER, GATEWAY]),
+    ("MessageLog", "InterruptLeases", &[CONTROLLER]),
     ("MessageLog", "Find", &[GATEWAY, OPERATOR]),
     ("MessageLog", "List", &[GATEWAY, OPERATOR]),
     ("MessageLog", "Redrive", &[GATEWAY, OPERATOR]),
@@ -156,7 +157,7 @@ mod tests {
     #[test]
     fn each_role_may_call_what_it_needs_and_no_more() {
         use NodeRole::{Controller, Gateway, Operator, Storage, Worker};
-        let table: [(&str, &[NodeRole]); 21] = [
+        let table: [(&str, &[NodeRole]); 22] = [
             ("RaftPeer/AppendEntries", &[Controller]),
             ("BlobPeer/PutBlob", &[Controller]),
             ("BlobPeer/GetBlob", &[Controller, Worker]),
@@ -176,6 +177,7 @@ mod tests {
             ("Keys/SyncKeys", &[Operator]),
             ("Keys/RecordStoreId", &[Storage]),
             ("MessageLog/Append", &[Gateway]),
+            ("MessageLog/InterruptLeases", &[Controller]),
             ("MessageLog/Lease", &[Controller, Gateway]),
             ("MessageLog/Redrive", &[Gateway, Operator]),
         ];
