@@ -16,7 +16,7 @@ use crate::up::{Role, addresses, read_cluster};
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct TargetArgs {
     /// URL of a gateway, or of a TCP load balancer before the gateways. [default: the cluster in
-    /// --data-dir, else AWS_ENDPOINT_URL, else that of `hearth context show`]
+    /// --data-dir if that is given, else AWS_ENDPOINT_URL, else that of `hearth context show`]
     #[arg(long, value_name = "URL", env = "HEARTH_ENDPOINT")]
     endpoint: Option<ClusterUrl>,
     /// Data directory of a cluster that `hearth up` started. [default: /var/lib/hearth/cluster]
@@ -47,7 +47,7 @@ impl TargetArgs {
         if (&self.endpoint, &self.data_dir, &from_env) == (&None, &None, &None)
             && let Some(context) = ClusterContext::find()?
         {
-            let connection = first_responding(&context).await?;
+            let connection = first_responding(&context).await.map_err(with_advice)?;
             return Ok(Target {
                 url: connection.url.parse()?,
                 connection,
@@ -79,8 +79,9 @@ impl TargetArgs {
             Some(dir) => Trust::of_data_dir(dir)?,
             None => Trust::configured()?,
         };
+        let connection = GatewayConnection::open(&url.to_string(), &trust).await;
         Ok(Target {
-            connection: GatewayConnection::open(&url.to_string(), &trust).await?,
+            connection: connection.map_err(with_advice)?,
             url,
             data_dir,
             context_root: None,
@@ -104,6 +105,11 @@ impl Target {
             _ => credentials::stored(&file),
         }
     }
+}
+
+/// Adds the next step to the error of a connection.
+fn with_advice(error: anyhow::Error) -> anyhow::Error {
+    anyhow::anyhow!("{error:#}. Run `hearth doctor` on a machine of the cluster")
 }
 
 /// Connects to the first gateway of a context that responds.

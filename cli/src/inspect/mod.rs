@@ -24,8 +24,8 @@ struct ConnectionArgs {
     #[command(flatten)]
     target: TargetArgs,
     /// Use the cluster and the role of a profile of `hearth login`. [default: AWS_PROFILE if it is
-    /// one, else the root credentials of the data directory or context, else AWS_ACCESS_KEY_ID,
-    /// AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN]
+    /// one. Else AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN for a cluster that
+    /// a URL names, and the root credentials for that of a data directory or context]
     #[arg(long, value_name = "NAME")]
     profile: Option<String>,
 }

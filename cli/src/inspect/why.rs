@@ -136,7 +136,7 @@ fn not_found(args: &WhyArgs) -> String {
     match (&args.request_id, &args.function) {
         (Some(id), _) => format!(
             "no record of the request {id:?}. The usual reasons:\n  \
-             - It is a trace id, or only a part of a request id.\n  \
+             - It is a function's name, a trace id, or only a part of a request id.\n  \
              - An API or a function URL responded without an invocation. For a 5xx status, the\n    \
              gateway's log has the cause, in the line \"a request failed\" with this id.\n  \
              - The invocation is still queued or running.\n  \
@@ -145,8 +145,8 @@ fn not_found(args: &WhyArgs) -> String {
              - It belongs to another account, or your policies do not allow its function.\n\
              `hearth why --function NAME` explains the latest failure of a function."
         ),
-        (None, Some(name)) => format!("no failure of a function {name:?} is recorded. `hearth top` shows the active functions."),
-        (None, None) => "no failure is recorded for the functions that you may see. Give a request id to explain a success.".to_owned(),
+        (None, Some(name)) => format!("no failure of a function {name:?} is recorded: it had none, or has another name. `hearth top` shows the active functions."),
+        (None, None) => "no failure is recorded for the functions that you may see. To explain a success, give its request id, which `hearth top` and the function's log show.".to_owned(),
     }
 }
 
