@@ -91,7 +91,7 @@ def main(options):
     found["idle"] = {label: measure.idle(executable) for label, executable in executables.items()}
     parts = {
         "run": run,
-        "goals": report.goals(builds, echo, proxy, floor, found),
+        "overhead": report.overhead(builds, echo, proxy, floor, found),
         "closed": report.closed(all, found["warm"]),
         "open": report.opened(shown, open_loops) if open_loops else "",
         "streamed": streamed,

@@ -34,65 +34,42 @@ def relative(found):
     return table(head, [row(*item) for item in found.items()])
 
 
-def goals(builds, echo, proxy, floor, found):
-    """The table of the goals. `builds` has the Rust and the Python function of each build, by its label."""
+def overhead(builds, echo, proxy, floor, found):
+    """The table of Hearth's overhead. `builds` has the Rust and the Python function of each build, by its label."""
     warm, large, throttled, density, idle = (found[name] for name in ("warm", "large", "throttled", "density", "idle"))
     cpu = lambda server: [warm[server, count]["platform"] / warm[floor, count]["platform"] for count in CONNECTIONS]
-    # The columns of a goal: the floor, which has only the Rust function, and each build.
+    # The columns of a row: the floor, which has only the Rust function, and each build.
     rust = [floor, *(rust for rust, _ in builds.values())]
     python = [None, *(python for _, python in builds.values())]
     labels = [None, *builds]
-    # Each goal has its text, its columns, the function that gives the values of a column, its limits, and whether more
-    # is better.
+    # Each row has its text, its columns, and the function that gives the values of a column.
     all = [
-        ("CPU time of gateway and worker / floor; Rust; 1, 8 and 64 connections", rust, cpu, [1.5] * 3, False),
+        ("CPU time of gateway and worker / floor; Rust; 1, 8 and 64 connections", rust, cpu),
         (
             "requests a second at 64 / at 8 connections; Python",
             python,
             lambda one: [warm[one, 64]["rate"] / warm[one, 8]["rate"]],
-            [1],
-            True,
         ),
         (
             f"CPU time with {FUNCTIONS:,} functions (Zipf 1.1) / with one",
             labels,
             lambda label: [density[label, FUNCTIONS]["platform"] / density[label, 1]["platform"]],
-            [1.3],
-            False,
         ),
-        (
-            "6 MB each way: requests a second / nginx",
-            rust,
-            lambda one: [large[one]["rate"] / large[proxy]["rate"]],
-            [0.5],
-            True,
-        ),
+        ("6 MB each way: requests a second / nginx", rust, lambda one: [large[one]["rate"] / large[proxy]["rate"]]),
         (
             "CPU time of a throttled request / echo",
             labels,
             lambda label: [throttled[label]["platform"] / throttled[echo.name]["platform"]],
-            [3],
-            False,
         ),
         (
             f"% of a core; 3 controllers, 2 workers and 2 gateways with {FUNCTIONS:,} idle functions",
             labels,
             lambda label: [idle[label] * 100],
-            [4],
-            False,
         ),
     ]
-    rows, numbers = [], lambda values: ", ".join(f"{value:.3g}" for value in values)
-    for text, columns, values, limits, is_rising in all:
-        each = [values(column) if column else [] for column in columns]
-        is_missed = lambda values: any(
-            value < limit if is_rising else value > limit for value, limit in zip(values, limits)
-        )
-        verdict = (
-            "reached" if not is_missed(each[-1]) else "missed, also by the floor" if is_missed(each[0]) else "missed"
-        )
-        rows.append([text, *map(numbers, each), numbers(limits), verdict])
-    return table(["what", floor.name, *builds, "goal", ""], rows)
+    cell = lambda values, column: ", ".join(f"{value:.3g}" for value in values(column)) if column else ""
+    rows = [[text, *(cell(values, column) for column in columns)] for text, columns, values in all]
+    return table(["what", floor.name, *builds], rows)
 
 
 def closed(all, warm):
