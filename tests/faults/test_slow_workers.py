@@ -44,9 +44,9 @@ class Load(Threads):
 
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory):
-    # Neither worker has memory for a sandbox for every client: the load needs both.
-    memory = ["--memory-mib", "1024"]
-    with Cluster(tmp_path_factory.mktemp("pair"), controllers=1, workers=2, gateways=1, extra=memory) as cluster:
+    # Without overcommit, neither worker has memory for a sandbox for every client: the load needs both.
+    options = "[worker]\nmemory_mib = 640\nmemory_overcommit = 1\n"
+    with Cluster(tmp_path_factory.mktemp("pair"), controllers=1, workers=2, gateways=1, options=options) as cluster:
         create(cluster.client(), "load", {"app.py": APP}, Timeout=10)
         yield cluster
 
