@@ -3,7 +3,9 @@
 //! the same message.
 //!
 //! A lease that no consumer gets hides its message until it expires, which takes up to 12 hours for
-//! a queue. So each lease is either delivered or released, also if the leadership moves meanwhile.
+//! a queue. So a lease is delivered or released, also if the leadership moves meanwhile. It is
+//! still lost if a controller crashes, if the consumer disconnects while the response is on its
+//! way, or if the command is proposed again after an unknown outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,9 +45,9 @@ const IN_FLIGHT_MAX: usize = 120_000;
 const WAIT_MAX: Duration = Duration::from_secs(20);
 /// How long a consumer waits for the commit of its lease, before it tries another controller.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the leader waits for that commit. Without a quorum, it comes when the quorum returns.
+/// How long the leader waits for that commit. A lost quorum may return and still commit the lease.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long it still waits once it shuts down.
+/// How long the leader still waits for that commit after its shutdown has started.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 const ENDS: &str = "this controller is shutting down";
