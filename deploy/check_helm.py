@@ -216,6 +216,8 @@ BAD = [
     ),
     ({"domain": "hearth.example.com"}, "domain"),
     ({"gateway": {"ingress": {"enabled": True}}}, "set domain"),
+    ({"gateway": {"ingress": {"extraHosts": ["api.example.org"]}}}, "needs gateway.ingress.enabled or clientTls"),
+    ({"gateway": {"console": {"host": "console.example.org"}}}, "gateway.console.host needs gateway.ingress.enabled"),
     ({"domain": "http://h.io", "gateway": {"ingress": {"enabled": True}, "console": {"host": "h.io"}}}, "its own"),
     ({"domain": "http://10.0.0.1", "gateway": {"ingress": {"enabled": True}}}, "need a host name"),
     ({"domain": "https://hearth.example.com", "gateway": {"ingress": {"enabled": True}}}, "needs trustedProxies"),
@@ -761,12 +763,28 @@ def check_usual_values():
             expect(holds, f"{name}: wrong {field}")
 
 
+def renamed(values, name):
+    """Returns the values with `name` in place of each name of a Kubernetes object."""
+    result = dict(values)
+    for key, value in values.items():
+        if isinstance(value, dict):
+            result[key] = renamed(value, name)
+        elif re.search("(name|Name|Secret)$", key):
+            result[key] = name
+    return result
+
+
 def check_names():
-    """Releases with long names share no object, and names that look like numbers remain strings."""
+    """Releases with long names share no object, and names that YAML reads as numbers or Booleans remain strings."""
     blue, green = ({d["metadata"]["name"] for d in render({}, "x" * 45 + end)} for end in ("blue", "green"))
     expect(not blue & green, f"two releases share {blue & green}")
-    for document in render({"fullnameOverride": "h", "nameOverride": "1"}, release="2", namespace="3"):
-        kubernetes_validate.validate(document, KUBERNETES[-1], strict=True)
+    for values in (values for values in GOOD.values() if not values or renamed(values, "4") != values):
+        values = renamed(values, "4") | {"fullnameOverride": "on", "nameOverride": "1"}
+        for document in render(values, release="2", namespace="3"):
+            if document["kind"] in FOREIGN:
+                expect(document["metadata"]["name"] is not True, f"the name of a {document['kind']} is a Boolean")
+            else:
+                kubernetes_validate.validate(document, KUBERNETES[-1], strict=True)
 
 
 def check_sandbox():

@@ -77,7 +77,7 @@ app.kubernetes.io/component: {{ .role }}
 {{/* Labels of pods that are no nodes, from (dict "root" $ "role" "test").
      The selectors of nodes do not match them. */}}
 {{- define "hearth.helperLabels" -}}
-app.kubernetes.io/part-of: {{ include "hearth.fullname" .root }}
+app.kubernetes.io/part-of: {{ include "hearth.fullname" .root | quote }}
 app.kubernetes.io/component: {{ .role }}
 {{- end -}}
 

@@ -48,7 +48,7 @@ strategy:
 
 {{/* What pods of all roles have alike, from (dict "root" $ "role" .. "values" ..). */}}
 {{- define "hearth.podSpec" -}}
-serviceAccountName: {{ include "hearth.serviceAccount" .root }}
+serviceAccountName: {{ include "hearth.serviceAccount" .root | quote }}
 automountServiceAccountToken: false
 {{ include "hearth.placement" . }}
 {{- end -}}
@@ -73,7 +73,7 @@ tolerations:
   {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- with .values.priorityClassName }}
-priorityClassName: {{ . }}
+priorityClassName: {{ . | quote }}
 {{- end }}
 {{- end -}}
 
@@ -233,7 +233,7 @@ metadata:
 spec:
   accessModes: [ReadWriteOnce]
   {{- with .storageClassName }}
-  storageClassName: {{ . }}
+  storageClassName: {{ . | quote }}
   {{- end }}
   resources:
     requests:
@@ -243,18 +243,18 @@ spec:
 {{/* The variables with the root credentials. */}}
 {{- define "hearth.credentials" -}}
 - name: HEARTH_ACCESS_KEY_ID
-  valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" . }}, key: access-key-id}}
+  valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" . | quote }}, key: access-key-id}}
 - name: HEARTH_SECRET_ACCESS_KEY
-  valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" . }}, key: secret-access-key}}
+  valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" . | quote }}, key: secret-access-key}}
 {{- end -}}
 
 {{/* The variables with the master key, and with the key service that may have encrypted it. */}}
 {{- define "hearth.masterKey" -}}
 - name: HEARTH_MASTER_KEY
-  valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" . }}, key: master-key}}
+  valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" . | quote }}, key: master-key}}
 {{- range list "kms-url" "kms-region" "kms-access-key-id" "kms-secret-access-key" }}
 - name: HEARTH_{{ . | upper | replace "-" "_" }}
-  valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" $ }}, key: {{ . }}, optional: true}}
+  valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" $ | quote }}, key: {{ . }}, optional: true}}
 {{- end }}
 {{- end -}}
 

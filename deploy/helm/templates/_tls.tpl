@@ -47,6 +47,6 @@ volumeMounts:
   emptyDir: {medium: Memory, sizeLimit: 1Mi}
 - name: ca
   secret:
-    secretName: {{ include "hearth.caSecret" .root }}
+    secretName: {{ include "hearth.caSecret" .root | quote }}
     defaultMode: 0440
 {{- end -}}

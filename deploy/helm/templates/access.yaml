@@ -2,7 +2,7 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ include "hearth.serviceAccount" . }}
+  name: {{ include "hearth.serviceAccount" . | quote }}
   labels:
     {{- include "hearth.labels" . | nindent 4 }}
   {{- with .Values.serviceAccount.annotations }}

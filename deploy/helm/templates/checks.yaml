@@ -15,6 +15,14 @@
 {{- if and .Values.gateway.console.enabled (has (int .Values.gateway.console.port) (list 9100 9101 (int $service.port))) }}
 {{- fail "gateway.console.port must differ from 9100, 9101 and gateway.service.port" }}
 {{- end }}
+{{- if not .Values.gateway.ingress.enabled }}
+{{- if and .Values.gateway.ingress.extraHosts (not .Values.clientTls.issuerRef) }}
+{{- fail "gateway.ingress.extraHosts needs gateway.ingress.enabled or clientTls.issuerRef" }}
+{{- end }}
+{{- if .Values.gateway.console.host }}
+{{- fail "gateway.console.host needs gateway.ingress.enabled: behind another proxy, set gateway.options.console.url" }}
+{{- end }}
+{{- end }}
 {{- $worker := .Values.worker }}
 {{- range $context := list "securityContext" "podSecurityContext" }}
 {{- range $field, $needed := dict "privileged" "true" "allowPrivilegeEscalation" "true" "runAsNonRoot" "false" "runAsUser" "0" }}

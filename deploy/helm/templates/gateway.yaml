@@ -64,7 +64,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "hearth.fullname" . }}
+  name: {{ include "hearth.fullname" . | quote }}
   labels:
     {{- merge (include "hearth.roleLabels" $role | fromYaml) ($values.service.labels | default dict) | toYaml | nindent 4 }}
   {{- with $values.service.annotations }}

@@ -36,7 +36,7 @@
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
-  name: {{ include "hearth.fullname" . }}
+  name: {{ include "hearth.fullname" . | quote }}
   labels:
     {{- include "hearth.roleLabels" $role | nindent 4 }}
   {{- with $ingress.annotations }}
@@ -45,7 +45,7 @@ metadata:
   {{- end }}
 spec:
   {{- with $ingress.className }}
-  ingressClassName: {{ . }}
+  ingressClassName: {{ . | quote }}
   {{- end }}
   {{- if $isTls }}
   tls:
@@ -63,7 +63,7 @@ spec:
             pathType: Prefix
             backend:
               service:
-                name: {{ include "hearth.fullname" $ }}
+                name: {{ include "hearth.fullname" $ | quote }}
                 port: {name: {{ eq . $console | ternary "console" "http" }}}
     {{- end }}
 {{- end }}
@@ -72,11 +72,11 @@ spec:
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
-  name: {{ include "hearth.fullname" . }}
+  name: {{ include "hearth.fullname" . | quote }}
   labels:
     {{- include "hearth.roleLabels" $role | nindent 4 }}
 spec:
-  secretName: {{ include "hearth.clientTlsSecret" . }}
+  secretName: {{ include "hearth.clientTlsSecret" . | quote }}
   dnsNames: {{ toJson $names }}
   issuerRef: {{ toJson $issuer }}
 {{- end }}

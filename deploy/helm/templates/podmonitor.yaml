@@ -2,7 +2,7 @@
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ include "hearth.fullname" . }}
+  name: {{ include "hearth.fullname" . | quote }}
   labels:
     {{- include "hearth.labels" . | nindent 4 }}
     {{- with .Values.podMonitor.labels }}

@@ -33,9 +33,9 @@ spec:
         {{- end }}
       env:
         - name: HEARTH_ACCESS_KEY_ID
-          valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" . }}, key: access-key-id}}
+          valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" . | quote }}, key: access-key-id}}
         - name: HEARTH_SECRET_ACCESS_KEY
-          valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" . }}, key: secret-access-key}}
+          valueFrom: {secretKeyRef: {name: {{ include "hearth.secret" . | quote }}, key: secret-access-key}}
       resources:
         requests: {cpu: 10m, memory: 32Mi}
       securityContext:
