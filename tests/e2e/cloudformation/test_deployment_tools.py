@@ -64,6 +64,7 @@ new cdk.CfnOutput(stack, "Version", { value: parameter.getResponseField("Version
 """
 
 
+@pytest.mark.promise("SAM works unchanged")
 def test_sam_deploys_an_application(cluster, name, tmp_path):
     (tmp_path / "template.yaml").write_text(SERVERLESS)
     (tmp_path / "code").mkdir()
@@ -77,6 +78,7 @@ def test_sam_deploys_an_application(cluster, name, tmp_path):
     assert not left(cluster, name)
 
 
+@pytest.mark.promise("CDK works unchanged")
 def test_custom_resources_of_cdk(cluster, name, tmp_path):
     (tmp_path / "app.js").write_text(CDK_CUSTOM)
     (tmp_path / "node_modules").symlink_to(node_modules("cdk"))

@@ -95,6 +95,7 @@ def test_a_version_or_alias_created_through_one_gateway_is_known_to_the_other(th
         assert invoke(there, "named", n, Qualifier=f"n{n}")[1] == [str(n), n]
 
 
+@pytest.mark.promise("a lost node loses no function")
 def test_every_node_can_be_killed_under_load(three):
     client = three.client()
     create(client, "load", {"app.py": APP.format(tag="load")}, Timeout=10)
@@ -121,6 +122,7 @@ def test_every_node_can_be_killed_under_load(three):
         assert invoke(client, name, 1)[1] == [name, 1]
 
 
+@pytest.mark.promise("with all controllers stopped, functions still respond")
 def test_with_every_controller_stopped_invocations_go_on(three):
     client = three.client()
     create(client, "steady", {"app.py": APP.format(tag="steady")}, Timeout=10)
@@ -210,6 +212,7 @@ def test_a_gateway_that_starts_without_controllers_accepts_no_message(three):
     three.wait_restarted(gateway)
 
 
+@pytest.mark.promise("a cluster survives the loss of all its processes")
 def test_everything_is_there_after_every_process_was_killed(three):
     client = three.client()
     create(client, "kept", {"app.py": APP.format(tag="kept")}, Environment={"Variables": {"KEPT": "1"}})

@@ -9,6 +9,8 @@ import subprocess
 import time
 import urllib.request
 
+import pytest
+
 from support.apigateway import send
 from support.harness import HEARTH, ROOT, create, free_port, hearth, invoke, run_hearth, until
 
@@ -33,6 +35,7 @@ Resources:
 """
 
 
+@pytest.mark.promise("`hearth check` shows what will differ from AWS")
 def test_check_names_each_difference_with_its_line(tmp_path):
     def check(file):
         return run_hearth("check", "--json", file, check=False)
@@ -70,6 +73,7 @@ def session(cluster, *command, ready, end=signal.SIGINT):
             process.wait(30)
 
 
+@pytest.mark.promise("`hearth dev` runs a function from a directory")
 def test_a_function_runs_from_a_directory_until_the_command_ends(cluster, client, name, tmp_path):
     source = "def handler(event, context): return {!r}".format
     create(client, name, {"app.py": source("deployed")})

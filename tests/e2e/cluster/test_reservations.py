@@ -55,6 +55,7 @@ def test_a_reservation_is_shown_and_leaves_a_draining_worker(cluster):
     assert capacity["ChargedMemoryMb"] + capacity["FreeMemoryMb"] == capacity["MemoryMb"] == 2048
 
 
+@pytest.mark.promise("reserved concurrency reserves up to half of the memory, in fair shares")
 def test_an_unbacked_reservation_blocks_no_other_account_and_is_reported(cluster):
     client, api = cluster.client(), cluster.client(service="hearth")
     [leader] = cluster.nodes("controller")

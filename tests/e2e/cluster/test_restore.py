@@ -341,6 +341,7 @@ def cleanup():
             one.stop()
 
 
+@pytest.mark.promise("one backup and the master key restore all data")
 @pytest.mark.long
 def test_everything_works_again_on_three_fresh_controllers(tmp_path, cleanup):
     old, file = cleanup(Cluster(tmp_path / "old")).start(), tmp_path / "backup.tar"

@@ -40,6 +40,7 @@ def reader(tmp_path):
         yield reader
 
 
+@pytest.mark.promise("the README's commands work")
 def test_the_commands_of_the_readme_work(reader):
     assert '"Hello from hello"' in reader.follow(ROOT / "README.md")
 

@@ -58,6 +58,7 @@ def test_create_and_test_a_function(console, client, name):
     assert invoke(client, name, {"n": 4})[1] == 8
 
 
+@pytest.mark.promise("the console shows which permission a call lacked")
 def test_find_why_a_request_failed_fix_it_and_run_it_again(console, cluster, client, name):
     s3 = cluster.client(service="s3")
     s3.create_bucket(Bucket=name)

@@ -129,6 +129,7 @@ def fill(root, source, name, items):
     return arn, {**settings, "StartingPosition": "TRIM_HORIZON"}
 
 
+@pytest.mark.promise("queues, streams, tables, rules, schedules and pipes trigger functions")
 def test_each_source_reaches_each_kind_of_target(cluster, root, name):
     targets = create_targets(cluster, root, name)
     roles = {service: create_role(cluster, service, allow()) for service in ("events", "scheduler", "pipes")}

@@ -240,6 +240,7 @@ EXAMPLES = {
 }
 
 
+@pytest.mark.promise("clients can use gRPC")
 @pytest.mark.parametrize("language", ["python", *(pytest.param(one, marks=pytest.mark.slow) for one in ("go", "java"))])
 def test_example_clients(client, example_env, name, language):
     create(client, name, APP)

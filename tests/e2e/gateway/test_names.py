@@ -131,6 +131,7 @@ def test_a_presigned_upload_may_repeat_its_headers_in_the_query(site):
     assert s3.get_object(Bucket="uploads", Key="k")["Body"].read() == b"second"
 
 
+@pytest.mark.promise("under `hearth exec`, AWS's host names lead to the cluster")
 def test_exec_gives_clients_names_trust_and_the_exit_code(site):
     url = f"https://{site.host}/"
     for command in [

@@ -318,6 +318,7 @@ def found(client, name):
     return dict(zip(["AccessKeyId", "SecretAccessKey", "SessionToken"], keys))
 
 
+@pytest.mark.promise("roles")
 def test_a_function_finds_credentials_of_its_role(cluster, client, iam, unique):
     service = trust({"Service": "lambda.amazonaws.com"})
     role = iam.create_role(RoleName=f"r-{unique}", AssumeRolePolicyDocument=service)["Role"]

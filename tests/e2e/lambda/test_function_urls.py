@@ -111,6 +111,7 @@ def answered(url, value, **kwargs):
     return ask(url, method="POST", body={"answer": value}, **kwargs)
 
 
+@pytest.mark.promise("function URLs trigger functions")
 def test_the_event_is_payload_format_2(echo):
     headers = {
         "X-A": "1",

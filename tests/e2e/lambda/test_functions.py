@@ -62,6 +62,7 @@ def test_an_update_during_the_creation_is_a_conflict(client, name):
     )
 
 
+@pytest.mark.promise("the SDKs work unchanged")
 def test_update_serves_the_new_code_when_successful(client, name):
     create(client, name, APP)
     before = client.get_function_configuration(FunctionName=name)
@@ -244,6 +245,7 @@ def aws_cli(cluster, *words, **env):
     return subprocess.run(command, env={**cluster.env(), **env}, capture_output=True, text=True, timeout=120)
 
 
+@pytest.mark.promise("the AWS CLI works unchanged")
 def test_aws_cli_deploys_and_invokes(cluster, name, tmp_path):
     (tmp_path / "app.zip").write_bytes(zipped(APP))
 

@@ -185,6 +185,7 @@ def test_an_image_with_snapstart_runs_its_hooks(place, name, sandbox, variables,
     assert (first["init"] == second["init"]) == (status == "On")
 
 
+@pytest.mark.promise("functions run from container images")
 def test_an_image_with_awss_client_is_run_and_shown_as_aws_shows_it(place, name):
     uri = place.push("python", "fn/python:one")
     made = place.create(name, uri, Environment={"Variables": {"MINE": "user"}})

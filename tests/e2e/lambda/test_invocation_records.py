@@ -71,6 +71,7 @@ def advice(found):
     return {one["Kind"]: one["Text"] for one in found["Advice"]}
 
 
+@pytest.mark.promise("an invocation's record shows where its time went")
 def test_phases_tell_a_cold_start_a_wait_and_a_cpu_limit_apart(client, api, name):
     create(client, name, {"app.py": APP + "time.sleep(0.2)\nprint('says init')"}, Timeout=30)
     client.put_function_concurrency(FunctionName=name, ReservedConcurrentExecutions=1)

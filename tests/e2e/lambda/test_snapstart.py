@@ -216,6 +216,7 @@ def files_of(cluster, name):
     return list(cluster.data_dir.glob(f"**/snapshots/000000000000.{name}.*"))
 
 
+@pytest.mark.promise("SnapStart skips the init phase")
 @pytest.mark.parametrize("runtime", MANAGED)
 def test_copies_share_the_init_phase_but_no_random_numbers(client, name, runtime):
     version = optimized(client, published(client, name, runtime))

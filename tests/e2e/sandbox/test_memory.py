@@ -99,6 +99,7 @@ def worker(request, tmp_path, name):
             yield Worker(cluster, name, threads)
 
 
+@pytest.mark.promise("a machine runs many functions that use little of their memory")
 def test_sandboxes_are_charged_their_measured_use(worker):
     calls = worker.hold(12)
     until(lambda: len(worker.held()) == 12, "six times the worker's memory runs at once")

@@ -120,6 +120,7 @@ def test_no_disk_has_a_secret_in_clear(cluster, secrets, unique):
     assert holders(marker[7:], data) == []
 
 
+@pytest.mark.promise("secrets")
 def test_a_function_rotates_a_secret(cluster, client, secrets, unique, name):
     iam = cluster.client(service="iam")
     made = secrets.create_secret(Name=unique, SecretString="old")

@@ -35,6 +35,7 @@ def check_signature(message):
     certificate.public_key().verify(signature, signed.encode(), padding.PKCS1v15(), hashes.SHA1())
 
 
+@pytest.mark.promise("topics")
 def test_a_message_reaches_a_function_a_queue_and_a_web_server(cluster, sqs, web):
     functions, sns = cluster.client(), cluster.client(service="sns")
     topic = sns.create_topic(Name="topic-orders")["TopicArn"]
@@ -72,6 +73,7 @@ def test_a_message_reaches_a_function_a_queue_and_a_web_server(cluster, sqs, web
     check_signature(messages[0])
 
 
+@pytest.mark.promise("schedules")
 def test_a_schedule_calls_with_its_role_and_goes(cluster, sqs):
     scheduler = cluster.client(service="scheduler")
     ticks, arn = create_queue(sqs, "schedule-ticks")

@@ -111,6 +111,7 @@ def test_tags(ssm, path):
     assert name in [parameter["Name"] for page in found for parameter in page["Parameters"]]
 
 
+@pytest.mark.promise("parameters")
 def test_a_reference_reads_a_secret_with_the_callers_permissions(cluster, ssm, path):
     secrets, secret = cluster.client(service="secretsmanager"), f"app{path}@db"
     first = secrets.create_secret(Name=secret, SecretString="one")

@@ -63,6 +63,7 @@ def test_a_function_calls_the_api_with_default_settings(client, flows, function)
     assert invoke_ok(client, function, {"express": flows.create(ECHO, type="EXPRESS")}) == "SUCCEEDED"
 
 
+@pytest.mark.promise("`hearth why` explains a failure")
 def test_why_explains_a_failure_down_to_its_invocation(cluster, flows, function):
     retry = [{"ErrorEquals": ["Declined"], "MaxAttempts": 1}]
     branches = [chain(Charge=task(function, Retry=retry)), chain(Idle={"Type": "Wait", "Seconds": 600})]
@@ -82,6 +83,7 @@ def test_why_explains_a_caught_error(cluster, flows, function):
     assert "Declined, caught" in printed and "app.py" in printed, printed
 
 
+@pytest.mark.promise("workflows")
 def test_tasks_call_the_other_services(cluster, flows, sqs, s3, name):
     create_table(cluster.client(service="dynamodb"), name)
     s3.create_bucket(Bucket=name)

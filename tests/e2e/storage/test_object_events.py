@@ -27,6 +27,7 @@ def s3(cluster):
     return s3
 
 
+@pytest.mark.promise("buckets trigger functions")
 def test_a_function_gets_the_events_of_its_prefix(cluster, s3):
     functions = cluster.client()
     arn = create(functions, "resize", {"app.py": APP})["FunctionArn"]

@@ -186,6 +186,7 @@ def deploy_api(aws, role, variables):
     return f"{aws.xray.meta.endpoint_url}/_aws/execute-api/{api}/prod/orders"
 
 
+@pytest.mark.promise("X-Ray and OpenTelemetry work")
 def test_one_trace_runs_from_the_api_to_each_function(cluster, aws, collector):
     role = create_role(cluster, {"Service": ["lambda.amazonaws.com", "pipes.amazonaws.com"]}, allow())
     url = deploy_api(aws, role, deploy_consumers(aws, role))
