@@ -161,20 +161,23 @@ def wait_until_idle(clusters):
     """Waits until the workers have built their caches and refilled their prepared pools."""
 
     def activity():
+        """The CPU time of each process in a sandbox, or None if one of them is running."""
         found = {}
         for cluster in clusters:
             for pid in servers.family([cluster.process.pid]):
                 name, _, rest = pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")
                 if "(hearth" not in name:
                     state, *fields = rest.split()
-                    assert state != "R"
+                    if state == "R":
+                        return None
                     found[pid] = fields[10:12]
         return found
 
     def is_idle():
         before = activity()
         time.sleep(0.4)
-        return activity() == before and not any(any(one.data_dir.glob("data/**/.making/*")) for one in clusters)
+        is_building = any(any(one.data_dir.glob("data/**/.making/*")) for one in clusters)
+        return before is not None and activity() == before and not is_building
 
     until(is_idle, "the sandboxes are idle", 300, every=0.2)
 

@@ -15,7 +15,7 @@ import botocore.exceptions
 import pytest
 
 from support.broker_servers import KAFKA, Kafka
-from support.harness import Cluster, Threads, create, until
+from support.harness import Cluster, Threads, create, until, until_equal
 from support.iam import TRUST, document
 from support.resources import create_table
 
@@ -276,13 +276,12 @@ def test_no_alarm_is_missed(cluster, aws):
             killer.stopping.wait(10)
     seen = set()
 
-    def all_seen():
+    def missing():
         messages = sqs.receive_message(QueueUrl=url, MaxNumberOfMessages=10, WaitTimeSeconds=1).get("Messages", [])
         seen.update(json.loads(message["Body"])["AlarmName"] for message in messages)
-        assert seen == names
-        return True
+        return seen ^ names
 
-    until(all_seen, "every alarm goes off", timeout=300)
+    until_equal(missing, set(), "every alarm goes off", timeout=300)
     print(f"\nalarms: {len(seen)} of {len(names)} went off; kills {dict(killer.kills)}")
 
 

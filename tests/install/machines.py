@@ -12,7 +12,7 @@ import signal
 import struct
 import subprocess
 
-from support.harness import ROOT, until
+from support.harness import ROOT, CommandError, until
 from support.namespaces import run
 
 BASE = ROOT / "target/test-machine"
@@ -153,7 +153,8 @@ class Machine:
         process = self.start(command)
         output, errors = process.communicate(timeout=420)
         done = subprocess.CompletedProcess(command, process.returncode, output, errors)
-        assert not check or done.returncode == 0, f"{self.address}: {command}\n{output}{errors}"
+        if check and done.returncode != 0:
+            raise CommandError(f"{self.address}: {command}\n{output}{errors}")
         return done
 
     def rejects(self, command, reason):

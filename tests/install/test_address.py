@@ -80,7 +80,7 @@ def holders(cluster):
 
 def peers(machine):
     config = machine.file("/run/hearth-floating-ip/keepalived.conf").read_text()
-    return re.search(r"unicast_peer {([^}]*)}", config)[1].split()
+    return re.findall(r"unicast_peer {([^}]*)}", config)[0].split()
 
 
 def assert_moves(cluster, disturb):
@@ -190,7 +190,7 @@ def test_the_database_follows_a_replacement_of_the_ca(cluster):
         """Returns the different pairs of an issuer and trusted CAs that the nodes show."""
         urls = [f"http://{one.address}:{port}/metrics" for one in machines for port in (7480, 7580, 7680, 9180)]
         texts = [opener.open(url, timeout=10).read().decode() for url in urls]
-        return {re.search(r'hearth_tls_ca_info{issuer="(\w*)",trusted="([\w,]*)"', text).groups() for text in texts}
+        return {re.findall(r'hearth_tls_ca_info{issuer="(\w*)",trusted="([\w,]*)"', text)[0] for text in texts}
 
     with inside(cluster.office):
         s3.create_bucket(Bucket="rotation")

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from machines import site
-from support.harness import ROOT, create, invoke, invoke_ok, until
+from support.harness import ROOT, CommandError, create, invoke, invoke_ok, until
 from support.namespaces import inside, run
 from support.principals import error_of
 from support.snapstart import SNAP_START, cold_start, optimized
@@ -43,7 +43,8 @@ def shell(command):
     with socket.create_connection((ADDRESS, 23), 900) as connection:
         connection.sendall(f"(set -e; {command}\n) </dev/null 2>&1; echo status $?; exit\n".encode())
         output, _, status = connection.makefile().read().rpartition("status ")
-    assert status == "0\n", f"{command}\n{output}"
+    if status != "0\n":
+        raise CommandError(f"{command}\n{output}")
     return output.strip()
 
 

@@ -321,7 +321,8 @@ def test_the_database_gets_a_new_certificate_when_one_is_due(three):
             if port == 7700:
                 # PostgreSQL's request for TLS.
                 connection.sendall(bytes.fromhex("0000000804d2162f"))
-                assert connection.recv(1) == b"S"
+                if connection.recv(1) != b"S":
+                    return False
             with context.wrap_socket(connection, server_hostname="10.0.0.1") as secure:
                 return ssl.DER_cert_to_PEM_cert(secure.getpeercert(True)) in first.file(path).read_text()
 

@@ -5,7 +5,7 @@ import pathlib
 import subprocess
 import zlib
 
-from support.harness import Cluster, until
+from support.harness import Cluster, CommandError, until
 
 SEGMENT_MAGIC = b"HSEG0001"
 
@@ -17,7 +17,8 @@ def holders(marker, *places):
 
     def grep(texts):
         done = subprocess.run(["grep", "-rlaF", "-e", b"\n".join(texts), *places], capture_output=True, text=True)
-        assert done.returncode in (0, 1), done.stderr
+        if done.returncode not in (0, 1):
+            raise CommandError(done.stderr)
         return done.stdout.splitlines()
 
     def segment_has_marker(file):

@@ -22,7 +22,8 @@ import botocore.config
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 PROFILE = os.environ.get("HEARTH_PROFILE", "debug")
-HEARTH = ROOT / "target" / PROFILE / "hearth"
+# The executable under test.
+HEARTH = pathlib.Path(os.environ.get("HEARTH") or ROOT / "target" / PROFILE / "hearth").absolute()
 RUNTIMES = pathlib.Path(os.environ.get("HEARTH_RUNTIMES", ROOT / "target" / "runtimes"))
 BOOTSTRAP = ROOT / "target" / "examples" / "bootstrap"
 # boto3 finds the model of Hearth's own API here: `cluster.client(service="hearth")`.
@@ -30,8 +31,15 @@ os.environ["AWS_DATA_PATH"] = str(ROOT / "tests" / "support" / "aws_models")
 ROLE = "arn:aws:iam::000000000000:role/demo"
 
 
+class CommandError(Exception):
+    """A command has exited with an error. It is to a command what `ClientError` is to an API call."""
+
+
 def until(condition, what, timeout=60.0, every=0.02):
-    """The first true value of `condition()`; fails naming `what` when there is none in time.
+    """Returns the first true value of `condition()`, or fails with `what` if there is none in time.
+
+    A failed assertion or a programming mistake in the condition fails the test at once. Any other exception, such as a
+    rejected request or a missing file, means "not yet", and the last one is reported.
 
     The pause between two checks is `every` seconds, or an eighth of the wait so far, up to half a second. Checks cost CPU time."""
     start = time.monotonic()
@@ -45,10 +53,23 @@ def until(condition, what, timeout=60.0, every=0.02):
             value = condition()
             if value:
                 return value
-        except Exception as error:  # the last one is told below
+        except (AssertionError, AttributeError, NameError, TypeError):
+            raise
+        except Exception as error:
             last = error
         time.sleep(every and max(every, min((time.monotonic() - start) / 8, 0.5)))
     raise AssertionError(f"not within {timeout} s: {what}; last error: {last!r}")
+
+
+def until_equal(read, expected, what, **options):
+    """Waits until `read()` returns `expected`. Unlike `until`, it reports the last value if that does not happen."""
+
+    def is_equal():
+        if (found := read()) != expected:
+            raise ValueError(f"found {found!r}, expected {expected!r}")
+        return True
+
+    until(is_equal, what, **options)
 
 
 def own_ports():
@@ -369,7 +390,7 @@ def log_messages(logs, group, **members):
 def active(client, name):
     def settled():
         document = client.get_function_configuration(FunctionName=name)
-        assert document["State"] != "Failed", document
+        assert "Failed" not in (document["State"], document.get("LastUpdateStatus")), document
         return document["State"] == "Active" and document["LastUpdateStatus"] == "Successful"
 
     until(settled, f"{name} active")
@@ -396,7 +417,8 @@ def invoke_ok(client, name, payload=None, **members):
 def run_hearth(*words, check=True, timeout=150, **options):
     """Runs the executable and captures its output. With `check`, it must succeed."""
     done = subprocess.run([HEARTH, *map(str, words)], capture_output=True, text=True, timeout=timeout, **options)
-    assert not check or done.returncode == 0, (words, done.stdout, done.stderr)
+    if check and done.returncode != 0:
+        raise CommandError(f"hearth {words}: {done.stdout}{done.stderr}")
     return done
 
 

@@ -13,7 +13,9 @@ def series(node, name, **labels):
     finally:
         connection.close()
     lines = [line for line in text.splitlines() if line.split("{")[0].split(" ")[0] == name]
-    assert lines, f"{name} is not among the metrics of {node['role']} {node['id']}"
+    if not lines:
+        # A metric with labels appears with its first value, so `until` may wait for it.
+        raise LookupError(f"{name} is not among the metrics of {node['role']} {node['id']}")
     pairs = [f'{label}="{value}"' for label, value in labels.items()]
     return [float(line.rsplit(" ", 1)[1]) for line in lines if all(pair in line for pair in pairs)]
 

@@ -8,7 +8,7 @@ import tempfile
 
 from support.broker_servers import certificates
 from support.external_servers import POSTGRES
-from support.harness import free_port, until
+from support.harness import CommandError, free_port, until
 
 PASSWORD = "the-password-of-the-database"
 # The server ends with the test process, even if that is killed.
@@ -18,7 +18,8 @@ AS_POSTGRES = ["setpriv", "--reuid", "postgres", "--regid", "postgres", "--clear
 def run(program, *arguments):
     command = [*AS_POSTGRES, POSTGRES / program, *map(str, arguments)]
     done = subprocess.run(command, cwd="/", capture_output=True, text=True, timeout=120)
-    assert done.returncode == 0, done.stderr
+    if done.returncode != 0:
+        raise CommandError(f"{program}: {done.stderr}")
     return done.stdout.strip()
 
 

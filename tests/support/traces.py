@@ -41,10 +41,9 @@ class Collector(otlp_grpc.TraceServiceServicer):
 
         def complete():
             found = {span.name: span for _, span in self.spans if span.trace_id == otlp_id(trace_id)}
-            assert set(names) <= set(found)
-            return found
+            return set(names) <= set(found) and found
 
-        return until(complete, "the exported spans", every=0.1)
+        return until(complete, f"the exported spans {names}", every=0.1)
 
 
 def new_trace_id():
@@ -77,7 +76,8 @@ def documents(xray, trace_id, *paths):
         traces = xray.batch_get_traces(TraceIds=[trace_id])["Traces"]
         roots = [json.loads(segment["Document"]) for trace in traces for segment in trace["Segments"]]
         found = dict(entry for root in roots for entry in walk(root.get("origin", root["name"]), root))
-        assert set(paths) <= set(found), sorted(found)
+        if missing := set(paths) - set(found):
+            raise LookupError(f"{sorted(missing)} are not among {sorted(found)}")
         return found
 
     return until(complete, f"the trace {trace_id}", every=0.2)

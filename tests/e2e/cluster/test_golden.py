@@ -16,7 +16,7 @@ import tomllib
 import pytest
 import test_restore as scenario
 
-from support.harness import ROOT, Cluster, invoke_ok, run_hearth, until
+from support.harness import ROOT, Cluster, invoke_ok, run_hearth, until, until_equal
 from support.namespaces import inside, linked
 from support.stack_cases import CASES
 from support.stacks import Services, Stack, create_shared, observe
@@ -49,8 +49,16 @@ def describe(api, name, properties):
     for number, (kind, sampled) in enumerate(properties.items()):
         case = dataclasses.replace(CASES[kind], values={sampled: []})
         states[kind] = json.loads(observe(api, case, stack, ids, first=number)[sampled])
-        assert not case.data or case.data[1](api, ids[f"X{number}"]), kind
     return states
+
+
+def check_data(api, name, kinds):
+    """Checks the data in the resources of a stack of samples."""
+    stack = Stack(api, name)
+    stack.id = name
+    ids = stack.ids()
+    for number, kind in enumerate(kinds):
+        assert not CASES[kind].data or CASES[kind].data[1](api, ids[f"X{number}"]), kind
 
 
 def restrict(found, known):
@@ -77,6 +85,7 @@ def write(folder):
             name, kinds = f"s{number}", list(CASES)[number :: scenario.STACKS]
             scenario.Samples(api, name, [CASES[kind] for kind in kinds])
             properties = {kind: next(iter(CASES[kind].values)) for kind in kinds}
+            check_data(api, name, kinds)
             return name, properties, describe(api, name, properties)
 
         stacks = list(pool.map(sample, range(scenario.STACKS)))
@@ -114,9 +123,6 @@ def test_the_data_of_a_release_works(tmp_path, monkeypatch, archive, source):
         scenario.check_workflows(api, Workflows(cluster, retries=8), expected["executions"])
         assert until(lambda: invoke_ok(api("lambda"), "billed"), "a worker has the code") == 1
         for name, properties, states in expected["stacks"]:
-
-            def is_unchanged():
-                assert restrict(describe(api, name, properties), states) == states
-                return True
-
-            until(is_unchanged, f"the resources of {name} are as they were", every=0.5)
+            read = lambda: restrict(describe(api, name, properties), states)
+            until_equal(read, states, f"the resources of {name} are as they were", every=0.5)
+            check_data(api, name, properties)

@@ -212,7 +212,7 @@ def test_the_root_key_is_replaced_under_load_and_for_good(tmp_path):
         gateway = cluster.nodes("gateway")[0]
         cluster.kill(gateway)
         cluster.wait_restarted(gateway)
-        assert until(lambda: is_accepted(cluster, root), "the gateway is back")
+        until(client(cluster, root).get_caller_identity, "the gateway is back")
         assert not any(is_accepted(cluster, key) for key in former)
 
         hearth("backup", file, "--data-dir", data)

@@ -12,7 +12,7 @@ import pytest
 
 from support.accounts import create_account
 from support.at_rest import holders
-from support.harness import Cluster, alive, create, hearth, invoke, log_messages, run_hearth, until
+from support.harness import Cluster, alive, create, hearth, invoke, log_messages, run_hearth, until, until_equal
 from support.metrics import metric as node_metric
 from support.principals import error_of
 from support.stand_in import ACCOUNT, StandIn
@@ -111,13 +111,13 @@ def billed(cluster):
 
 
 def agree(cluster, count):
-    def check():
+    def read():
         lines = messages(cluster, "/aws/lambda/f", filterPattern="line", PaginationConfig={"PageSize": 70})
-        assert sorted(int(line.split()[1]) for line in lines) == list(range(count))
-        assert (metric(cluster, "AWS/Lambda", "Invocations", FunctionName="f"), billed(cluster)) == (count, count)
-        return True
+        numbers = sorted(int(line.split()[1]) for line in lines)
+        return numbers, metric(cluster, "AWS/Lambda", "Invocations", FunctionName="f"), billed(cluster)
 
-    until(check, f"{count} invocations in logs, metrics and the bill", every=0.5)
+    expected = list(range(count)), count, count
+    until_equal(read, expected, f"{count} invocations in logs, metrics and the bill", every=0.5)
 
 
 def put(cluster, group, texts, age_s=0, retention=None):

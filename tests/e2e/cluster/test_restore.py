@@ -13,7 +13,7 @@ import time
 import aws_durable_execution_sdk_python
 import pytest
 
-from support.harness import Cluster, create, hearth, invoke, run_hearth, until
+from support.harness import Cluster, create, hearth, invoke, run_hearth, until, until_equal
 from support.members import Joining, controllers, roles
 from support.metrics import metric
 from support.resources import create_table
@@ -270,11 +270,9 @@ def check_records(api, now):
         )["ResultsByTime"]
         groups = [group for one in days for group in one["Groups"] if group["Keys"] == ["Request"]]
         requests = sum(float(group["Metrics"]["UsageQuantity"]["Amount"]) for group in groups)
-        found = len(lines), sum(point["Sum"] for point in points), requests
-        assert found == (3, 7, 3), found
-        return True
+        return len(lines), sum(point["Sum"] for point in points), requests
 
-    until(records, "logs, metrics and the bill", every=0.5)
+    until_equal(records, (3, 7, 3), "logs, metrics and the bill", every=0.5)
 
 
 class Samples:
@@ -289,6 +287,7 @@ class Samples:
             if case.data:
                 case.data[0](api, ids[f"X{number}"])
         self.before = [self.state(api, ids, number) for number in range(len(cases))]
+        assert not [case.kind for case, text in zip(cases, self.before) if '"missing: ' in text]
 
     def template(self, state):
         parts = [template(case, state, first=number)["Resources"] for number, case in enumerate(self.cases)]
@@ -296,7 +295,6 @@ class Samples:
 
     def state(self, api, ids, number):
         text = json.dumps(observe(api, self.cases[number], self.stack, ids, first=number))
-        assert '"missing: ' not in text, self.cases[number].kind
         return text.replace(":" + api.cluster.info["endpoint"].rsplit(":", 1)[1], ":PORT")
 
     def check(self, api):
@@ -304,13 +302,9 @@ class Samples:
         self.stack.calls = api("cloudformation")
         ids = self.stack.ids()
         for number, case in enumerate(self.cases):
-
-            def is_unchanged():
-                assert self.state(api, ids, number) == self.before[number]
-                return True
-
             # A function is pending until a worker has its code.
-            until(is_unchanged, f"{case.kind} is as it was", every=0.5)
+            read = lambda: self.state(api, ids, number)
+            until_equal(read, self.before[number], f"{case.kind} is as it was", every=0.5)
             assert not case.data or case.data[1](api, ids[f"X{number}"]), case.kind
         self.stack.expect(self.template(FIRST), "UPDATE_COMPLETE")
         assert self.stack.delete() == "DELETE_COMPLETE", self.stack.failures()

@@ -184,9 +184,7 @@ def test_an_invocation_is_one_trace_through_gateway_and_worker(tmp_path):
             # Processes send their spans in batches, each when it comes to that.
             found = collector.phases(cold, ("hearth-gateway", GATEWAY_PHASES), ("hearth-worker", WORKER_PHASES))
             ids = {span.span_id for _, span in found}
-            loose = [span.name for _, span in found if span.name != "request" and span.parent_span_id not in ids]
-            assert not loose, f"{loose} hang in the air"
-            return found
+            return all(span.name == "request" or span.parent_span_id in ids for _, span in found) and found
 
         found = until(whole, "every span has its parent")
         [request] = [span for _, span in found if span.name == "request"]
@@ -293,6 +291,9 @@ def test_server_errors_are_logged_with_their_cause_at_a_limited_rate(cluster, cl
 
     def url_is_logged():
         response = ask(url, "?private-text")
+        # The gateway learns of the permissions a moment later.
+        if response.status == 403:
+            return None
         assert response.status == 502
         ids.append(response.headers["x-amzn-requestid"])
         return [line for one in ids for line in failures(one, "the function returned an error")]

@@ -26,9 +26,9 @@ APP = {"app.py": "def handler(e, c):\n    return e\n"}
 def metrics(node):
     with urllib.request.urlopen(f"http://{node['admin_addr']}/metrics", timeout=30) as response:
         text = response.read().decode()
-    left = re.search(r"^hearth_tls_certificate_seconds_left (-?\d+)$", text, re.M)
-    ca = re.search(r'^hearth_tls_ca_info\{issuer="(\w*)",trusted="([\w,]*)"\} 1$', text, re.M)
-    return {"left": int(left[1]), "issuer": ca[1], "trusted": ca[2].split(",")}
+    [left] = re.findall(r"^hearth_tls_certificate_seconds_left (-?\d+)$", text, re.M)
+    [(issuer, trusted)] = re.findall(r'^hearth_tls_ca_info\{issuer="(\w*)",trusted="([\w,]*)"\} 1$', text, re.M)
+    return {"left": int(left), "issuer": issuer, "trusted": trusted.split(",")}
 
 
 def cluster_id(cluster):

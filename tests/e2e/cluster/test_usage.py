@@ -110,9 +110,7 @@ def test_a_line_on_disk_has_its_usage_when_a_worker_dies_under_load(cluster, nam
     def agree():
         lines, usage = reported(cluster, name), billed(cluster, name)
         # A crash may cost a line that was not written yet. Its usage may be there.
-        assert usage[0] >= lines[0] > 50 and usage[1] >= lines[1], (usage, lines)
-        assert usage[0] - lines[0] < 200, (usage, lines)
-        return True
+        return usage[0] >= lines[0] > 50 and usage[1] >= lines[1] and usage[0] - lines[0] < 200
 
     # Responses lack a restarted worker until the gateway is connected to it again.
     until(agree, "the bill has the lines of both workers")

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from support.harness import create, log_messages, permit_service, until
+from support.harness import create, log_messages, permit_service, until, until_equal
 from support.principals import ACCOUNT, allow, create_role, error_of, policy
 from support.resources import create_table
 
@@ -200,13 +200,8 @@ def test_each_source_reaches_each_kind_of_target(cluster, root, name):
         for job in jobs:
             job.result()
         for kind, (_, read) in targets.items():
-
-            def has_all():
-                missing = sent[kind].keys() - re.findall(ID, str(read()))
-                assert not missing, sorted(missing)
-                return True
-
-            until(has_all, f"the {kind} has each record", timeout=120, every=0.3)
+            missing = lambda: sorted(sent[kind].keys() - re.findall(ID, str(read())))
+            until_equal(missing, [], f"the {kind} has each record", timeout=120, every=0.3)
     images = [json.loads(body)["dynamodb"]["NewImage"] for body in targets["queue"][1]() if "@dynamodb" in body]
     assert all(image["value"] == sent["queue"][image["id"]["S"]] for image in images)
 

@@ -26,6 +26,7 @@ from support.harness import (
     create,
     free_port,
     hearth,
+    invoke,
     invoke_ok,
     permit_service,
     run_hearth,
@@ -324,7 +325,11 @@ def test_a_cluster_works_without_plain_http(tmp_path, monkeypatch):
         own = f"https://{api['ApiId']}.execute-api.us-east-1.amazonaws.com/"
         proxy = cluster.client(service="apigatewayv2").create_api(Name="p", ProtocolType="HTTP", Target=own)
         url = f"https://{proxy['ApiId']}.execute-api.us-east-1.amazonaws.com/"
-        until(lambda: api["ApiId"] in call(cluster, {"get": url})["host"], "the API reaches the other API")
+        # The function fails until the gateway knows the new API.
+        until(
+            lambda: api["ApiId"] in invoke(cluster.client(), "f", {"get": url})[1]["host"],
+            "the API reaches the other API",
+        )
         assert cluster.console_link().startswith(cluster.console_url())
         assert hearth(cluster, "ca", "export").stdout == ca.read_text()
         run_hearth("accounts", "create", "a", env=cluster.env())

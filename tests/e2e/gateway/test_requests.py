@@ -127,8 +127,8 @@ def test_node_pages_tell_the_truth(cluster):
                 connection.request("GET", path)
                 response = connection.getresponse()
                 text = response.read().decode()
-                assert response.status == 200, (node, path, text)
-                return text
+                assert response.status == 200 or (path, response.status) == ("/readyz", 503), (node, path, text)
+                return response.status == 200 and text
 
             # A node whose leader was silent for a moment is not ready for a moment.
             text = until(page, f"{path} of {node}")

@@ -219,11 +219,12 @@ def served(client, name, count):
 
 
 def answers(client, name):
-    """Its response; while there is no worker, a rejection that says so."""
+    """Its response, or None while there is no worker, or while its permits move to another one."""
     try:
         return invoke(client, name)[1]
     except botocore.exceptions.ClientError as error:
-        assert error.response["Error"]["Code"] in ("ServiceUnavailableException", "ServiceException"), error
+        expected = ("ServiceUnavailableException", "ServiceException", "TooManyRequestsException")
+        assert error.response["Error"]["Code"] in expected, error
         return None
 
 

@@ -97,7 +97,7 @@ def test_invocations_over_the_provisioned_number_run_on_demand(cluster, client, 
     def spilled():
         # On a slow machine a provisioned one may be free again before one on demand has started.
         answers = at_once(client, published, 4, Qualifier="1")
-        kinds = sorted(got["kind"] for _, got in answers)
+        kinds = sorted(got["kind"] if got else "rejected" for _, got in answers)
         print(kinds)
         return (
             kinds == ["on-demand"] * 2 + ["provisioned-concurrency"] * 2
@@ -146,7 +146,7 @@ def test_raising_and_lowering_keeps_the_sandboxes_that_stay(client, published):
     wait_ready(client, published, "1")
 
     def three():
-        sandboxes = {got["sandbox"] for _, got in at_once(client, published, 3, Qualifier="1")}
+        sandboxes = {got["sandbox"] for _, got in at_once(client, published, 3, Qualifier="1") if got}
         return first in sandboxes and len(sandboxes) == 3
 
     until(three, "the first and two more")
@@ -293,7 +293,7 @@ def test_it_outlives_workers_and_controllers(tmp_path):
 
         def all_four():
             # Four at a time are four sandboxes, unless one of them comes late or a gateway does not know of all yet.
-            answers = [got for _, got in at_once(client, "f", 4, Qualifier="1")]
+            answers = [got for _, got in at_once(client, "f", 4, Qualifier="1") if got]
             sandboxes = {got["sandbox"] for got in answers if got["kind"] == "provisioned-concurrency"}
             return len(sandboxes) == 4 and sandboxes
 

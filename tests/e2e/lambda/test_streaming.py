@@ -78,8 +78,7 @@ def test_parts_come_as_they_are_produced(streaming):
         # Where somebody on the way gets no CPU for a while, parts arrive together.
         answers.append(collect(stream(streaming, {"what": "parts", "count": 4, "pause": 300}, LogType="Tail")))
         times = answers[-1][1]
-        assert len(times) == 4 and times[-1] - times[0] > 0.8, times
-        return True
+        return len(times) == 4 and times[-1] - times[0] > 0.8
 
     until(apart, "parts come one after the other")
     for got, _, end in answers:

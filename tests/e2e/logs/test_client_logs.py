@@ -75,8 +75,9 @@ def test_apis_write_access_logs(cluster, client, logs):
     )
 
     def logged(path):
-        assert ask(api["ApiEndpoint"], "/new").status == 201
-        assert send(cluster, old["id"], "/dev/")[0] == 201
+        # The gateway learns of a new API a moment later.
+        if (ask(api["ApiEndpoint"], "/new").status, send(cluster, old["id"], "/dev/")[0]) != (201, 201):
+            return None
         return [line for line in map(json.loads, lines(logs, "access")) if line["path"] == path]
 
     for path in ("/new", "/dev/"):

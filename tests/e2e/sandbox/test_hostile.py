@@ -340,9 +340,9 @@ def handler(e, c):
 
     def all_ended():
         assert invoke(client, name, json.dumps("exit"))[0]["FunctionError"] == "Unhandled"
-        return until(lambda: not processes(name), "its processes end", 10)
+        return not processes(name)
 
-    until(all_ended, "every process of the sandbox gone")
+    until(all_ended, "every process of the sandbox gone", every=0.5)
 
 
 def test_closing_standard_output_and_ignoring_signals_changes_nothing(client, hostile):

@@ -51,7 +51,7 @@ def starts(cluster):
     connection.request("GET", "/metrics")
     text = connection.getresponse().read().decode()
     found = dict(re.findall(r'^hearth_sandbox_starts_total\{.*?from="(\w+)".*?\} (\d+)$', text, re.M))
-    return {name: int(found.get(name, 0)) for name in ("Stem", "Empty", "Nothing")}, text
+    return {name: int(found.get(name, 0)) for name in ("Stem", "Empty", "Nothing")}
 
 
 @pytest.fixture(scope="module")
@@ -115,13 +115,12 @@ def started(cluster, client, name, source, expected, **members):
         new = f"{name}-{next(numbers)}"
         create(client, new, source, **members)
         until(lambda: stems(cluster) and waiting(cluster, "/var/runtime/stem.mjs"), "stems wait")
-        before, _ = starts(cluster)
+        before = starts(cluster)
         response, got = invoke(client, new, {}, LogType="Tail")
-        after, text = starts(cluster)
+        after = starts(cluster)
         # Twice where its init phase fails, as that is run again.
         kinds = [kind for kind in after if after[kind] != before[kind]]
-        assert kinds == [expected], (before, after, text)
-        return new, response, got
+        return kinds == [expected] and (new, response, got)
 
     return until(one, f"{name} is made from: {expected}")
 

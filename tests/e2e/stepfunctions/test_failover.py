@@ -12,7 +12,7 @@ import time
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from support.harness import Cluster, create, until
+from support.harness import Cluster, create, until, until_equal
 from support.resources import create_queue
 from support.workflows import Workflows, chain, check_history, task
 
@@ -123,18 +123,18 @@ def test_each_execution_ends_once_while_nodes_are_killed(cluster):
         try:
             list(pool.map(start, range(EXECUTIONS)))
 
-            def has_ended():
+            def running():
+                """The name and the history of an execution that is still running."""
                 page = states("list_executions", stateMachineArn=machine, statusFilter="RUNNING", maxResults=1)
                 for one in page["executions"]:
                     events = states("get_execution_history", executionArn=one["executionArn"])["events"]
-                    steps = [
+                    return one["name"], [
                         f"{event['timestamp']:%M:%S} {event['id']}<{event['previousEventId']} {event['type']}"
                         for event in events
                     ]
-                    raise AssertionError(f"{one['name']} is still running after {steps}")
-                return True
+                return None
 
-            until(has_ended, "the end of all executions", 150 + EXECUTIONS / 5, every=0.5)
+            until_equal(running, None, "the end of all executions", timeout=150 + EXECUTIONS / 5, every=0.5)
         finally:
             stopping.set()
         for helper in helpers:

@@ -18,7 +18,7 @@ from botocore.credentials import Credentials
 from opentelemetry.proto.collector.trace.v1 import trace_service_pb2 as otlp
 
 from support.accounts import create_account
-from support.harness import Cluster, create, invoke, until, zipped
+from support.harness import Cluster, create, invoke, until, until_equal, zipped
 from support.principals import ACCOUNT, Principal, allow, create_role, create_user, error_of, policy
 from support.traces import ACTIVE, Collector, documents, invoke_traced, new_trace_id, otlp_id
 
@@ -199,12 +199,8 @@ def test_one_trace_runs_from_the_api_to_each_function(cluster, aws, collector):
         "default": ("of-rule",),
     }.items():
         expected |= {edge for one in between for edge in (f"{caller} > {one}", f"{one} > sink")}
-
-    def complete():
-        assert sorted(edges(aws.xray.get_trace_graph(TraceIds=[trace_id])) ^ expected) == []
-        return True
-
-    until(complete, "the whole graph", every=0.3)
+    differences = lambda: sorted(edges(aws.xray.get_trace_graph(TraceIds=[trace_id])) ^ expected)
+    until_equal(differences, [], "the whole graph", every=0.3)
     graph = aws.xray.get_service_graph(**recently())
     counts = {n["Name"]: n["SummaryStatistics"]["OkCount"] for n in graph["Services"] if "SummaryStatistics" in n}
     assert edges(graph) >= expected
