@@ -72,6 +72,17 @@ def until_equal(read, expected, what, **options):
     until(is_equal, what, **options)
 
 
+def collected_if(condition):
+    """A decorator for a test that only some suites run. The others do not collect it: a skip means that the host lacks
+    something."""
+
+    def decorate(test):
+        test.__test__ = bool(condition)
+        return test
+
+    return decorate
+
+
 def own_ports():
     """This test process's share of the ports from 10000 to 14999. It starts at random, because two runs may overlap."""
     count = 5_000 // int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", 1))

@@ -13,10 +13,8 @@ from support.harness import HEARTH, Cluster, active, create, invoke, processes, 
 from support.rolling import APP, Balanced, restart
 
 OLD = os.environ.get("HEARTH_OLD")
-pytestmark = pytest.mark.skipif(
-    not OLD,
-    reason="HEARTH_OLD names no executable of an earlier release; `make test SUITE=upgrade OLD=commit` builds one and runs this",
-)
+# Only `make test SUITE=upgrade` has the executable of an earlier release. Without one, pytest collects nothing here.
+__test__ = bool(OLD)
 
 MARK = "def handler(event, context):\n    open('/tmp/' + event['mark'], 'w').close()\n    return event['mark']\n"
 KEPT = "import os\n\ndef handler(event, context):\n    return os.environ['KEPT']\n"

@@ -7,7 +7,7 @@ import pytest
 
 from support.harness import RUNTIMES, create, invoke, invoke_ok, is_frozen, processes, until
 from support.layers import publish
-from support.runtimes import NAMES
+from support.runtimes import for_runtimes
 
 # With a variable that the interpreter reads at its start a function gets a process of its own, without it one that has
 # waited.
@@ -166,10 +166,8 @@ def test_the_environment_is_awss(cluster, client, name, start):
     assert {name: value for name, value in found.items() if name not in OF_THE_SANDBOX} == {**ENVIRONMENT, **own}
 
 
-def test_certificates_of_databases_are_where_node_js_functions_name_them(client, name):
-    node = next((runtime for runtime in NAMES if runtime.startswith("nodejs")), None)
-    if node is None:
-        pytest.skip("no Node.js is installed")
+@for_runtimes("nodejs")
+def test_certificates_of_databases_are_where_node_js_functions_name_them(client, name, runtime):
     app = """
 import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
@@ -181,7 +179,7 @@ export const handler = async () => {
   return certificates.map((certificate) => new X509Certificate(certificate).subject).join("; ");
 };
 """
-    create(client, name, {"app.mjs": app}, runtime=node)
+    create(client, name, {"app.mjs": app}, runtime=runtime)
     subjects = invoke(client, name, {})[1]
     for subject in ("CN=Amazon RDS us-east-1 Root CA RSA2048 G1", "CN=Amazon Root CA 1", "CN=ISRG Root X1"):
         assert subject in subjects, subject

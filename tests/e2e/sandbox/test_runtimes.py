@@ -17,6 +17,7 @@ from support.harness import (
     ROOT,
     RUNTIMES,
     Cluster,
+    collected_if,
     create,
     invoke,
     invoke_ok,
@@ -27,7 +28,7 @@ from support.harness import (
     until,
 )
 from support.layers import publish
-from support.runtimes import NAMES
+from support.runtimes import NAMES, for_runtimes
 
 FUNCTIONS = ROOT / "tests" / "functions"
 BUILT = ROOT / "target" / "functions"
@@ -167,6 +168,11 @@ def language(name):
     raise AssertionError(f"no function for runtime {name}")
 
 
+def for_languages(*prefixes, but=()):
+    """Replaces the fixture `what` for a test that applies only to some runtimes."""
+    return for_runtimes(*prefixes, but=but, argument="what", value=language)
+
+
 @pytest.fixture(scope="module", params=NAMES)
 def what(request):
     return language(request.param)
@@ -256,10 +262,9 @@ export const handler = async () => readFileSync("/proc/self/cmdline", "utf8").in
 }
 
 
+@for_languages(*WAITED)
 def test_a_process_that_waited_becomes_a_function(client, what, name):
-    source = next((files for prefix, files in WAITED.items() if what.runtime.startswith(prefix)), None)
-    if source is None:
-        pytest.skip("processes of this runtime begin with their function")
+    source = next(files for prefix, files in WAITED.items() if what.runtime.startswith(prefix))
     numbers = itertools.count()
 
     def has_waited():
@@ -291,10 +296,9 @@ def handler(event, context):
 }
 
 
+@for_languages(*RECORDS)
 def test_a_record_of_several_lines_is_one_event(cluster, client, what, name):
-    source = next((files for prefix, files in RECORDS.items() if what.runtime.startswith(prefix)), None)
-    if source is None:
-        pytest.skip("this runtime's client writes lines, or has a test of its own")
+    source = next(files for prefix, files in RECORDS.items() if what.runtime.startswith(prefix))
     create(client, name, source, runtime=what.runtime)
     response, got = invoke(client, name, {}, LogType="Tail")
     assert "FunctionError" not in response, got
@@ -310,9 +314,8 @@ def test_a_record_of_several_lines_is_one_event(cluster, client, what, name):
     ), messages
 
 
+@for_languages("java")
 def test_java_logs_each_message_and_exception_as_one_event(cluster, client, what, name):
-    if not what.runtime.startswith("java"):
-        pytest.skip("the logger is Java's")
     create(client, name, what.files(), runtime=what.runtime, handler=what.handler, MemorySize=what.memory, Timeout=20)
     invoke_ok(client, name, {"do": "log"})
     response, _ = invoke(client, name, {"do": "raise"}, LogType="Tail")
@@ -356,10 +359,9 @@ exports.handler = async () => {
 }
 
 
+@for_languages(*LONG_LINES)
 def test_long_lines_and_records_are_not_mixed(cluster, client, what, name):
-    source = next((files for prefix, files in LONG_LINES.items() if what.runtime.startswith(prefix)), None)
-    if source is None:
-        pytest.skip("what this runtime's client writes are lines")
+    source = next(files for prefix, files in LONG_LINES.items() if what.runtime.startswith(prefix))
     create(client, name, source, runtime=what.runtime, Timeout=60, MemorySize=1024)
     invoke_ok(client, name, {})
     logs = cluster.client(service="logs")
@@ -375,9 +377,8 @@ def test_long_lines_and_records_are_not_mixed(cluster, client, what, name):
 CALLBACK = "exports.handler = (event, context, callback) => { context.callbackWaitsForEmptyEventLoop = false; callback(null, event); };"
 
 
+@for_languages("nodejs18.x", "nodejs20.x", "nodejs22.x")
 def test_handlers_of_node_js_may_call_back_up_to_22(client, what, name):
-    if what.runtime not in ("nodejs18.x", "nodejs20.x", "nodejs22.x"):
-        pytest.skip("not a runtime with callbacks")
     create(client, name, {"app.js": CALLBACK}, runtime=what.runtime)
     assert invoke(client, name, {"a": 1})[1] == {"a": 1}
 
@@ -394,9 +395,8 @@ def handler(event, context):
 """
 
 
+@for_languages("python")
 def test_python_has_the_sdk_and_the_trust_store_of_its_pack(client, what, name):
-    if not what.runtime.startswith("python"):
-        pytest.skip("not a runtime of Python")
     create(client, name, {"app.py": PYTHON_LIBRARIES}, runtime=what.runtime, Timeout=20, MemorySize=1024)
     assert invoke(client, name, {})[1] == [
         "/etc/ssl/certs",
@@ -427,9 +427,8 @@ import { getSignedUrl } from "@aws-sdk/s3-request-presigner";""",
     [{"app.js": REQUIRED}, {"app.mjs": IMPORTED}, {"app.js": IMPORTED, "package.json": '{"type": "module"}'}],
     ids=["CommonJS", "mjs", "module"],
 )
+@for_languages("nodejs", but=["nodejs16.x"])
 def test_the_sdk_of_node_js_is_there(client, what, name, files):
-    if not what.runtime.startswith("nodejs") or what.runtime == "nodejs16.x":
-        pytest.skip("not a runtime with version 3 of the SDK")
     create(client, name, files, runtime=what.runtime, Timeout=20, MemorySize=what.memory)
     got = invoke_ok(client, name, {"Bucket": "photos", "Key": "a.png"})
     assert "photos" in got and "/a.png?" in got and "X-Amz-Signature=" in got, got
@@ -448,9 +447,8 @@ SECRET = """exports.handler = async ({ Name, credentials }) => {
 """
 
 
+@for_languages("nodejs")
 def test_the_sdk_of_node_js_is_of_the_same_generation_as_on_aws(cluster, client, what, name):
-    if not what.runtime.startswith("nodejs"):
-        pytest.skip("not a runtime of Node.js")
     create(client, name, {"app.js": SECRET}, runtime=what.runtime, Timeout=20, MemorySize=1024)
     credentials = {"accessKeyId": cluster.info["access_key_id"], "secretAccessKey": cluster.info["secret_access_key"]}
     response, got = invoke(client, name, {"Name": name, "credentials": credentials})
@@ -469,10 +467,8 @@ export const handler = async () => [await imported(names[0]), await imported(nam
 """
 
 
+@for_languages("nodejs")
 def test_packages_of_functions_and_layers_precede_the_runtimes(client, what, name):
-    if not what.runtime.startswith("nodejs"):
-        pytest.skip("not a runtime of Node.js")
-
     def package(name, text):
         return {
             f"node_modules/{name}/package.json": '{"main": "main.js"}',
@@ -551,7 +547,7 @@ def test_a_shell_is_there_and_what_scripts_call(what):
         assert (RUNTIMES / what.runtime / "root/usr/bin" / tool).exists(), tool
 
 
-@pytest.mark.skipif("go" not in NAMES, reason="the Go function is not built")
+@collected_if("go" in NAMES)
 def test_a_panic_of_go_has_a_stack(client, name):
     go = language("go")
     create(client, name, go.files(), runtime=go.runtime, handler=go.handler)
@@ -561,22 +557,21 @@ def test_a_panic_of_go_has_a_stack(client, name):
     assert any(frame["label"] == "handler" for frame in got["stackTrace"]), got
 
 
+@for_languages("ruby")
 def test_the_gem_path_of_a_function_does_not_hide_the_sdk(client, what, name):
-    if not what.runtime.startswith("ruby"):
-        pytest.skip("not a runtime of Ruby")
     files = {"app.rb": "require 'aws-sdk-s3'\ndef handler(**) = Gem.path.first\n"}
     create(client, name, files, what.runtime, Timeout=20, Environment={"Variables": {"GEM_PATH": "/opt/gems"}})
     assert invoke_ok(client, name) == "/opt/gems"
 
 
-@pytest.mark.skipif("ruby3.3" not in NAMES, reason="Ruby is not installed")
+@collected_if("ruby3.3" in NAMES)
 def test_a_ruby_handler_may_be_a_method_of_a_class(client, name):
     ruby = language("ruby3.3")
     create(client, name, ruby.files(), runtime="ruby3.3", handler="app.Things::Echo.process")
     assert invoke(client, name, {"do": "echo"})[1]["count"] == 1
 
 
-@pytest.mark.skipif("ruby3.3" not in NAMES, reason="Ruby is not installed")
+@collected_if("ruby3.3" in NAMES)
 def test_an_exception_of_ruby_is_reported_with_any_message(client, name):
     code = """require 'aws-sdk-s3'
 def handler(event:, context:)
@@ -590,7 +585,7 @@ end
             assert (got["errorType"], got["errorMessage"]) == ("Function<ArgumentError>", message), got
 
 
-@pytest.mark.skipif("dotnet8" not in NAMES, reason="the .NET function is not built")
+@collected_if("dotnet8" in NAMES)
 def test_a_handler_of_dotnet_may_be_a_program(client, name):
     options = {
         "framework": {"name": "Microsoft.NETCore.App", "version": "8.0.0"},
@@ -605,7 +600,7 @@ def test_a_handler_of_dotnet_may_be_a_program(client, name):
         assert invoke(client, name, event)[1] == [event, "by the configuration"]
 
 
-@pytest.mark.skipif("dotnet8" not in NAMES, reason="the .NET function is not built")
+@collected_if("dotnet8" in NAMES)
 def test_a_function_of_dotnet_may_ask_for_asp_net(client, name):
     dotnet = language("dotnet8")
     options = {"framework": {"name": "Microsoft.AspNetCore.App", "version": "8.0.0"}}
@@ -615,7 +610,7 @@ def test_a_function_of_dotnet_may_ask_for_asp_net(client, name):
     assert any(b"--runtimeconfig" in open(f"/proc/{pid}/cmdline", "rb").read() for pid in processes(name, "var/task"))
 
 
-@pytest.mark.skipif("dotnet8" not in NAMES, reason="the .NET function is not built")
+@collected_if("dotnet8" in NAMES)
 def test_the_logger_of_dotnet_tells_values_and_exceptions(client, name):
     dotnet = language("dotnet8")
     create(client, name, dotnet.files(), runtime="dotnet8", handler=dotnet.handler, Timeout=20, MemorySize=256)
@@ -706,7 +701,7 @@ def test_a_missing_client_for_conda_forge_is_reported_in_one_line(tmp_path):
     assert "install micromamba, mamba or conda" in done.stderr, done.stderr
 
 
-@pytest.mark.skipif("python3.12" not in NAMES, reason="the host may have no client for conda-forge")
+@collected_if("python3.12" in NAMES)
 def test_a_conda_package_with_another_digest_is_rejected(tmp_path):
     recipe = tmp_path / "mine.toml"
     recipe.write_text(f'name = "mine"\nextends = "python3.12"\nconda.libexpat.sha256 = "{"0" * 64}"\n')

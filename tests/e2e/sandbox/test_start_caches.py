@@ -8,7 +8,7 @@ import pytest
 
 from support.harness import RUNTIMES, Cluster, create, invoke_ok, until
 from support.layers import publish
-from support.runtimes import NAMES, POOL_FOR_ALL
+from support.runtimes import POOL_FOR_ALL, for_runtimes
 
 NUMBERS = itertools.count()
 # A function with this variable gets no stem cell.
@@ -130,10 +130,6 @@ public class App {
 """
 
 
-def runtimes(prefix, but=""):
-    return pytest.mark.parametrize("runtime", [name for name in NAMES if name.startswith(prefix) and name != but])
-
-
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     with Cluster(tmp_path_factory.mktemp("start-caches"), options=POOL_FOR_ALL) as cluster:
@@ -184,7 +180,7 @@ def assert_no_sdk_stem(client, runtime, packages, importer):
         assert call(client, name) == {"cached": False, "seen": True}, files
 
 
-@runtimes("python")
+@for_runtimes("python")
 def test_boto3_sees_the_functions_variables_models_and_layers(client, runtime):
     layer = publish(client, "own-jmespath", {"python/jmespath/__init__.py": ""})["LayerVersionArn"]
     files = {"app.py": PYTHON + PYTHON_HANDLER, "models/own/2020-01-01/service-2.json": "{}"}
@@ -195,13 +191,13 @@ def test_boto3_sees_the_functions_variables_models_and_layers(client, runtime):
     assert seen["logging"] == [40, "JsonFormatter"]
 
 
-@runtimes("python")
+@for_runtimes("python")
 def test_precomputed_data_equals_botocores_own_and_can_be_overridden(client, runtime):
     files = {"app.py": PRECOMPUTED, "endpoints.json": '{"partitions": [{"partition": "own"}]}'}
     assert call(client, deploy(client, files, runtime, MemorySize=1024)) == ["changed", "own"]
 
 
-@runtimes("python")
+@for_runtimes("python")
 def test_a_packages_own_boto3_is_the_one_that_runs(client, runtime):
     files = {
         "app.py": "from boto3.session import seen" + PYTHON_HANDLER,
@@ -211,7 +207,7 @@ def test_a_packages_own_boto3_is_the_one_that_runs(client, runtime):
     assert seen_in_sdk_stem(client, files, runtime) == "/var/task/boto3/session.py"
 
 
-@runtimes("python")
+@for_runtimes("python")
 def test_python_that_patches_first_or_needs_no_sdk_runs_without_its_stem(client, runtime):
     package = lambda source, **more: {"app.py": source + PYTHON_HANDLER, **{f"{n}.py": s for n, s in more.items()}}
     patch = "import socket\ndef patch():\n    socket.socket = type('Own', (socket.socket,), {'own': True})\n"
@@ -227,7 +223,7 @@ def test_python_that_patches_first_or_needs_no_sdk_runs_without_its_stem(client,
     assert_no_sdk_stem(client, runtime, packages, importer)
 
 
-@runtimes("nodejs", but="nodejs16.x")
+@for_runtimes("nodejs", but=["nodejs16.x"])
 def test_the_sdk_for_node_runs_after_the_functions_hooks(client, runtime):
     own = {"nodejs/node_modules/@aws-sdk/client-dynamodb/index.js": "exports.own = true;"}
     layer = publish(client, "own-client", own)["LayerVersionArn"]
@@ -237,7 +233,7 @@ def test_the_sdk_for_node_runs_after_the_functions_hooks(client, runtime):
     assert seen["own"] and seen["patched"] and seen["error"][0] and "@smithy/core" in seen["required"]
 
 
-@runtimes("nodejs", but="nodejs16.x")
+@for_runtimes("nodejs", but=["nodejs16.x"])
 def test_node_that_does_not_load_the_runtimes_sdk_runs_without_its_stem(client, runtime):
     cached = 'require("fs").readFileSync("/proc/self/cmdline", "utf8").includes("--sdk")'
     handler = f"\nexports.handler = async () => ({{ cached: {cached}, seen: true }});"
@@ -249,7 +245,7 @@ def test_node_that_does_not_load_the_runtimes_sdk_runs_without_its_stem(client, 
     assert_no_sdk_stem(client, runtime, packages, {"app.js": 'require("./queue");' + handler, "queue.js": load})
 
 
-@runtimes("java", but="java8.al2")
+@for_runtimes("java", but=["java8.al2"])
 def test_a_class_archive_is_private_and_building_it_has_no_effects(cluster, client, runtime, tmp_path):
     (tmp_path / "App.java").write_text(JAVA)
     subprocess.run(["javac", "--release", "8", "App.java"], cwd=tmp_path, check=True)

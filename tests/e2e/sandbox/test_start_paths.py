@@ -7,7 +7,7 @@ import pytest
 
 from support.harness import RUNTIMES, Cluster, create, hearth, invoke, invoke_ok, until
 from support.layers import publish
-from support.runtimes import NAMES, POOL_FOR_ALL
+from support.runtimes import POOL_FOR_ALL, for_runtimes
 from support.snapstart import SNAP_START, optimized
 
 NUMBERS = itertools.count()
@@ -151,14 +151,14 @@ def probe_each_start(client, runtime, file, source, sdk_import, layer_files):
     return plain
 
 
-@pytest.mark.parametrize("runtime", [name for name in NAMES if name.startswith("python")])
+@for_runtimes("python")
 def test_python_sees_the_same_on_every_start_path(client, runtime):
     seen = probe_each_start(client, runtime, "app.py", PYTHON, "import boto3", {})
     assert seen["own libraries"] == ["/opt/lib/liblayer.so", "/var/task/lib/libtask.so"]
     assert (seen["number"], seen["found"]) == ("1,234,567.50", "libmagic.so.1")
 
 
-@pytest.mark.parametrize("runtime", [name for name in NAMES if name.startswith("nodejs") and name != "nodejs16.x"])
+@for_runtimes("nodejs", but=["nodejs16.x"])
 def test_node_sees_the_same_on_every_start_path(client, runtime):
     versioned = f"nodejs/node{runtime[6:8]}/node_modules/versioned"
     layer = {

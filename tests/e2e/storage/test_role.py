@@ -15,7 +15,7 @@ import urllib.request
 import pytest
 from botocore.exceptions import ClientError
 
-from support.harness import create, hearth, invoke, run_hearth, until
+from support.harness import collected_if, create, hearth, invoke, run_hearth, until
 from support.resources import create_table
 from support.storage_role import RoleCluster
 
@@ -28,7 +28,8 @@ def handler(event, context):
         boto3.client("s3").put_object(Bucket="seen", Key=key, Body=b"")
     return "done"
 """
-slow = pytest.mark.skipif(not os.environ.get("HEARTH_TEST_STORAGE_ROLE"), reason="make test SUITE=storage-role")
+# These tests run only in `make test SUITE=storage-role`.
+slow = collected_if(os.environ.get("HEARTH_TEST_STORAGE_ROLE"))
 
 
 @pytest.fixture(scope="module")
