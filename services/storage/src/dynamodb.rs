@@ -41,9 +41,10 @@ use tracing::error;
 
 use self::arns::{ArnScope, rewrite_arns};
 pub(crate) use self::catalog::TABLES;
+use self::catalog::Table;
 use self::evaluator::Evaluators;
 use crate::Options;
-use crate::json::{Backend, JsonFrontend, JsonResponse, RequestFailure, store_failure};
+use crate::json::{Backend, JsonFrontend, JsonResponse, Owner, RequestFailure, store_failure};
 use crate::limits::{self, LimitError};
 use crate::store::{Store, StoreError, Transaction, internal};
 
@@ -118,8 +119,7 @@ pub(crate) fn open(options: &Options, store: Store, node_env: &NodeEnv) -> JsonF
 /// A request that is within the limits. It has the evaluator's ARNs.
 struct Request {
     tables: Arc<Tables>,
-    /// The account whose tables the request names.
-    owner: String,
+    owner: Owner,
     operation: String,
     text: String,
     input: Value,
@@ -128,7 +128,7 @@ struct Request {
 }
 
 impl Request {
-    fn new(tables: Arc<Tables>, owner: String, operation: String, body: &[u8]) -> Result<Self> {
+    fn new(tables: Arc<Tables>, owner: Owner, operation: String, body: &[u8]) -> Result<Self> {
         limits::check_request(body).map_err(|error| match error {
             LimitError::Document(text) => DynoxideError::SerializationException(text).into(),
             LimitError::Expression(_) | LimitError::Memory => invalid(error),
@@ -142,6 +142,17 @@ impl Request {
             operation,
             text,
         })
+    }
+
+    /// Finds a table that the request names. Operations get their tables only here, so that none
+    /// reaches a table of another account, whichever member of the request has the name.
+    fn find_table(&self, tx: &Transaction<'_>, name: &str) -> Result<Option<Table>> {
+        match Table::find(tx, name)? {
+            Some(table) if !self.owner.may_use(&table.owner) => {
+                Err(DynoxideError::AccessDeniedException(Owner::DENIED.to_owned()).into())
+            }
+            table => Ok(table),
+        }
     }
 
     fn check_space(&self, owner: &str, bytes: u64) -> Result<()> {
@@ -221,15 +232,15 @@ impl Tables {
     /// Executes an operation. Returns `None` if there is no such operation.
     async fn execute(
         self: &Arc<Self>,
-        owner: &str,
+        owner: &Owner,
         operation: &str,
         body: Bytes,
     ) -> Result<Option<String>> {
         let is_small = body.len() <= SMALL_REQUEST_MAX_BYTES;
-        let (tables, account, operation) =
-            (Arc::clone(self), owner.to_owned(), operation.to_owned());
+        let (tables, own, operation) = (Arc::clone(self), owner.clone(), operation.to_owned());
+        let owner = owner.account();
         let read = move || -> Result<_> {
-            let request = Request::new(tables, account, operation, &body)?;
+            let request = Request::new(tables, own, operation, &body)?;
             Ok((Operation::of(&request), Arc::new(request)))
         };
         let (_slot, (operation, request)) = if is_small {
@@ -277,7 +288,7 @@ impl Backend for Tables {
     const CONTENT_TYPE: &'static str = "application/x-amz-json-1.0";
     const HAS_CRC32: bool = true;
 
-    async fn respond(self: Arc<Self>, owner: &str, operation: &str, body: Bytes) -> JsonResponse {
+    async fn respond(self: Arc<Self>, owner: &Owner, operation: &str, body: Bytes) -> JsonResponse {
         match self.execute(owner, operation, body).await {
             Ok(Some(text)) => (StatusCode::OK, text),
             Ok(None) => (StatusCode::BAD_REQUEST, UNKNOWN_OPERATION.to_owned()),

@@ -80,6 +80,27 @@ pub(crate) fn store_failure(error: &StoreError) -> JsonResponse {
     (status, body.to_string())
 }
 
+/// The account whose tables or streams a request may use. A gateway names it in each request that
+/// it has authorized for a client. `None` is a request of the gateway itself, such as a read of an
+/// event source, in which no client has chosen the members.
+#[derive(Clone, Debug)]
+pub(crate) struct Owner(pub(crate) Option<String>);
+
+impl Owner {
+    /// The error message for a table or a stream that [`Self::may_use`] rejects.
+    pub(crate) const DENIED: &'static str = "The resource belongs to another account.";
+
+    /// Returns the account whose turn, space and limits the request uses.
+    pub(crate) fn account(&self) -> &str {
+        self.0.as_deref().unwrap_or(MANAGEMENT)
+    }
+
+    /// Whether the request may read or change a table or a stream of `account`.
+    pub(crate) fn may_use(&self, account: &str) -> bool {
+        self.0.as_deref().is_none_or(|own| own == account)
+    }
+}
+
 /// The service behind the frontend.
 pub(crate) trait Backend: Send + Sync + 'static {
     /// The service name that the credential scope of a request's signature must have.
@@ -94,7 +115,7 @@ pub(crate) trait Backend: Send + Sync + 'static {
     /// Executes an operation on the resources of the account `owner`.
     fn respond(
         self: Arc<Self>,
-        owner: &str,
+        owner: &Owner,
         operation: &str,
         body: Bytes,
     ) -> impl Future<Output = JsonResponse> + Send;
@@ -161,8 +182,7 @@ impl<B: Backend> JsonFrontend<B> {
 
 /// A request whose signature has been verified. The body is JSON.
 struct VerifiedRequest {
-    /// The account whose tables or streams the request names.
-    owner: String,
+    owner: Owner,
     operation: String,
     body: Bytes,
     /// The longest time that this request waits for a stream record.
@@ -242,7 +262,7 @@ impl<B: Backend> Inner<B> {
             let usage = store.usage_report().await;
             return Err(usage.map_or_else(|e| store_failure(&e), |text| (StatusCode::OK, text)));
         }
-        let owner = store.space().owner(&parts.headers);
+        let owner = Owner(store.space().owner(&parts.headers));
         let text = |name: &str| parts.headers.get(name)?.to_str().ok();
         let operation = text("x-amz-target").and_then(|target| target.split_once('.'));
         let operation = operation.map_or("", |(_, operation)| operation);
@@ -251,7 +271,7 @@ impl<B: Backend> Inner<B> {
         let wait = Duration::from_millis(wait.and_then(|wait| wait.parse().ok()).unwrap_or(0));
         let body = form.read(body).await;
         Ok(VerifiedRequest {
-            owner: owner.unwrap_or_else(|| MANAGEMENT.to_owned()),
+            owner,
             operation: operation.to_owned(),
             body: body.ok_or_else(|| unreadable("The body is not valid CBOR.".to_owned()))?,
             wait: wait.min(WAIT_MAX),

@@ -31,7 +31,7 @@ use shards::Shard;
 use tokio::sync::Notify;
 
 use crate::Options;
-use crate::json::{Backend, JsonFrontend, JsonResponse, RequestFailure, store_failure};
+use crate::json::{Backend, JsonFrontend, JsonResponse, Owner, RequestFailure, store_failure};
 use crate::space::{BLOCK_BYTES, MANAGEMENT};
 use crate::store::schema::{Table, Type};
 use crate::store::usage::Resource;
@@ -251,8 +251,7 @@ impl StreamAccess {
 struct Request<'a, 't> {
     tx: &'a Transaction<'t>,
     access: StreamAccess,
-    /// The account that the gateway has named.
-    owner: &'a str,
+    owner: &'a Owner,
     region: &'a str,
     account: &'a str,
     now: i64,
@@ -312,8 +311,18 @@ impl<'t> Request<'_, 't> {
         })
     }
 
+    /// Rejects the name of another account's stream.
+    fn check_owner(&self, name: &str) -> Result<(), KinesisError> {
+        if self.owner.may_use(owner_of(name)) {
+            return Ok(());
+        }
+        let text = Owner::DENIED.to_owned();
+        Err(KinesisError::Rejected("AccessDeniedException", text))
+    }
+
     /// Locks the stream with this name as the operation needs it, and reads it.
     fn named(&self, name: &str) -> Result<Option<(i64, Stream)>, KinesisError> {
+        self.check_owner(name)?;
         match self.access {
             StreamAccess::Read => {}
             StreamAccess::Append => self.tx.lock([Lock::shared(stream_key(name))]),
@@ -422,7 +431,7 @@ impl Streams {
     /// Returns the body of the response.
     async fn execute(
         self: Arc<Self>,
-        owner: &str,
+        owner: &Owner,
         operation: &str,
         body: Bytes,
     ) -> Result<String, KinesisError> {
@@ -436,14 +445,14 @@ impl Streams {
         let input = parse(body).await?;
         let mut reserved = None;
         if access != StreamAccess::Read && !has_verb(operation, DELETIONS) {
-            let mut reservation = self.store.space().reserve(owner);
+            let mut reservation = self.store.space().reserve(owner.account());
             // SDKs retry `LimitExceededException`, which would not help.
             let unwritten = reservation.grow(BLOCK_BYTES + bytes).map_err(|error| {
                 KinesisError::Rejected("ValidationException", error.to_string())
             })?;
             reserved = Some((reservation, unwritten));
         }
-        let (streams, named_owner) = (Arc::clone(&self), owner.to_owned());
+        let (streams, named_owner) = (Arc::clone(&self), owner.clone());
         let work = move |tx: &Transaction<'_>| -> Result<String, KinesisError> {
             // The transaction owns the reservation, because it continues if the client disconnects.
             let _reserved = &reserved;
@@ -462,9 +471,9 @@ impl Streams {
             })
         };
         if access == StreamAccess::Read {
-            return self.store.read(owner, work).await;
+            return self.store.read(owner.account(), work).await;
         }
-        let response = self.store.write(owner, work).await?;
+        let response = self.store.write(owner.account(), work).await?;
         if has_verb(operation, "Decrease Delete") {
             self.has_garbage.notify_one();
         }
@@ -493,7 +502,7 @@ impl Backend for Streams {
     const CONTENT_TYPE: &'static str = "application/x-amz-json-1.1";
     const BLOB: Option<&'static str> = Some("Data");
 
-    async fn respond(self: Arc<Self>, owner: &str, operation: &str, body: Bytes) -> JsonResponse {
+    async fn respond(self: Arc<Self>, owner: &Owner, operation: &str, body: Bytes) -> JsonResponse {
         match self.execute(owner, operation, body).await {
             Ok(response) => (StatusCode::OK, response),
             Err(KinesisError::Rejected(kind, text)) => {

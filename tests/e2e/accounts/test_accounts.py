@@ -10,7 +10,7 @@ import pytest
 
 from support import resources
 from support.accounts import Account, Flood, accounts, create_account, workload
-from support.harness import Cluster, create, hearth, invoke, until
+from support.harness import Cluster, create, hearth, invoke, until, until_equal
 from support.metrics import series
 from support.principals import ACCOUNT, Principal, allow, create_role, create_user, deny, error_of, is_denied, policy
 from support.urls import ask
@@ -265,6 +265,32 @@ def test_a_name_in_another_case_reaches_no_other_table(cluster, red):
         assert error_of(cluster.client(service="dynamodb").delete_table, TableName=name)[0] == "ValidationException"
 
 
+@pytest.mark.parametrize("is_same_account", [False, True])
+def test_a_member_that_the_operation_lacks_reaches_no_other_table(red, blue, name, is_same_account):
+    victim = red if is_same_account else blue
+    arn = create_table(victim, f"{name}-victim")["TableArn"]
+    before = victim.root.dynamodb.describe_table(TableName=arn)["Table"]
+    tables = red.client("dynamodb")
+
+    def add_member(params, **_):
+        extra = {"ResourceArn": arn if is_same_account else f"table/acct-{victim.id}.{name}-victim"}
+        params["body"] = json.dumps(json.loads(params["body"]) | extra).encode()
+
+    tables.meta.events.register("before-call.dynamodb", add_member)
+    throughput = {"ProvisionedThroughput": {"ReadCapacityUnits": 7, "WriteCapacityUnits": 7}}
+    key = {
+        "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
+        "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
+    }
+    tables.create_table(TableName=name, **key, **throughput)
+    tables.update_table(TableName=name, DeletionProtectionEnabled=False)
+    tables.update_time_to_live(TableName=name, TimeToLiveSpecification={"Enabled": True, "AttributeName": "t"})
+    assert tables.describe_table(TableName=name)["Table"]["ProvisionedThroughput"]["ReadCapacityUnits"] == 7
+    tables.delete_table(TableName=name)
+    assert victim.root.dynamodb.describe_table(TableName=arn)["Table"] == before
+    victim.root.dynamodb.delete_table(TableName=arn)
+
+
 def test_accounts_share_no_tokens(cluster, red, blue):
     for account in (red, blue):
         create_table(account, "tokens")
@@ -461,12 +487,7 @@ def test_deletion_leaves_no_resources_and_keeps_those_of_other_accounts(cluster)
         account.root.kinesis.create_stream(StreamName="things", ShardCount=1)
     until(lambda: stores_with_data(gone) == stores_with_data(kept) == everything, "each store has data", every=0.2)
     accounts(cluster, "delete", "removed", "--confirm", "removed")
-
-    def is_gone():
-        assert stores_with_data(gone) == set()
-        return True
-
-    until(is_gone, "no store has data", every=0.2)
+    until_equal(lambda: stores_with_data(gone), set(), "no store has data", every=0.2)
     assert stores_with_data(kept) == everything
 
 

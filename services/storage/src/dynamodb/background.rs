@@ -196,7 +196,8 @@ impl Tables {
             for (name,) in building {
                 let (own_name, space) = (name.clone(), self.store.space().clone());
                 let built = self.step(move |tx| {
-                    if let Some(mut table) = Table::lock(tx, &own_name)? {
+                    Table::lock(tx, &own_name);
+                    if let Some(mut table) = Table::find(tx, &own_name)? {
                         build(tx, &mut table, &space, limits)?;
                         table.save(tx)?;
                     }

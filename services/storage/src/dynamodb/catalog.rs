@@ -1,7 +1,5 @@
 //! The definitions of tables, and the store's tables for DynamoDB.
 
-use std::collections::BTreeMap;
-
 use dynoxide::Item;
 use serde::{Deserialize, Serialize};
 
@@ -131,25 +129,16 @@ pub(super) fn lock_name(table: &str) -> String {
 }
 
 impl Table {
+    /// Finds a table of any account. Requests use `Request::find_table`, which checks the owner.
     pub(super) fn find(tx: &Transaction<'_>, name: &str) -> Result<Option<Self>, StoreError> {
         let sql = "SELECT definition FROM dynamodb_tables WHERE name = $1";
         let row = tx.first::<(String,)>(sql, params![name])?;
         Ok(row.map(|(text,)| serde_json::from_str(&text)).transpose()?)
     }
 
-    /// Finds a table, and keeps all other writers out of it.
-    pub(super) fn lock(tx: &Transaction<'_>, name: &str) -> Result<Option<Self>, StoreError> {
+    /// Keeps all other writers out of the table with this name, which need not exist.
+    pub(super) fn lock(tx: &Transaction<'_>, name: &str) {
         tx.lock([Lock::exclusive(lock_name(name))]);
-        Self::find(tx, name)
-    }
-
-    /// Returns those of the named tables that exist.
-    pub(super) fn find_all<'a>(
-        tx: &Transaction<'_>,
-        names: impl Iterator<Item = &'a str>,
-    ) -> Result<BTreeMap<&'a str, Self>, StoreError> {
-        let find = |name| Some(Self::find(tx, name).transpose()?.map(|table| (name, table)));
-        names.filter_map(find).collect()
     }
 
     /// Returns the next tables after a name that have a stream or a time to live.

@@ -62,13 +62,13 @@ impl<'a> Token<'a> {
         }
         let name = [
             b"dynamodb token/",
-            request.owner.as_bytes(),
+            request.owner.account().as_bytes(),
             b"/",
             self.token,
         ];
         tx.lock([Lock::exclusive(name.concat())]);
         let sql = "SELECT expires, outcome FROM dynamodb_tokens WHERE owner = $1 AND token = $2";
-        let found = tx.first::<(u64, String)>(sql, params![request.owner, self.token])?;
+        let found = tx.first::<(u64, String)>(sql, params![request.owner.account(), self.token])?;
         let Some((_, outcome)) = found.filter(|(expires, _)| *expires > request.now_ms) else {
             return Ok(None);
         };
@@ -112,7 +112,7 @@ impl<'a> Token<'a> {
             "INSERT INTO dynamodb_tokens VALUES ($1, $2, $3, $4)
             ON CONFLICT (owner, token) DO UPDATE SET expires = $3, outcome = $4",
             params![
-                request.owner,
+                request.owner.account(),
                 self.token,
                 request.now_ms + VALID_MS,
                 outcome

@@ -264,7 +264,10 @@ pub(super) fn execute(request: &Request, tx: &Transaction<'_>, is_write: bool) -
         };
         tx.lock(names.iter().map(|name| lock(lock_name(name))));
     }
-    let tables = Table::find_all(tx, names.into_iter())?;
+    let mut tables = BTreeMap::new();
+    for name in names {
+        tables.extend(request.find_table(tx, name)?.map(|table| (name, table)));
+    }
     let keys_of = |part: &Part<'_>| part.keys(&tables.get(part.table.as_str())?.keys);
     // A valid part has one key. One with more is among those that the evaluator must reject.
     let part_keys: Vec<Option<Key>> = known_parts

@@ -207,7 +207,7 @@ fn plan(request: &Request, source: &Source<'_>) -> Option<(Range, bool)> {
 pub(super) fn query(request: &Request, tx: &Transaction<'_>) -> Result<String> {
     const PAGING: [&str; 3] = ["ExclusiveStartKey", "Segment", "TotalSegments"];
     let (operation, input) = (request.operation.as_str(), &request.input);
-    let table = Table::find(tx, input["TableName"].as_str().unwrap_or_default())?;
+    let table = request.find_table(tx, input["TableName"].as_str().unwrap_or_default())?;
     let may_fetch = input["Select"] == "ALL_ATTRIBUTES";
     let source = Source::new(table.as_ref(), input["IndexName"].as_str(), may_fetch);
     let planned = source.and_then(|source| Some((plan(request, &source)?, source)));
@@ -262,7 +262,7 @@ pub(super) fn select(request: &Request, tx: &Transaction<'_>) -> Result<String> 
     let statement = Statement::of(input).ok_or_else(|| internal("the request has no statement"))?;
     copies::check_projection(statement.tokens())?;
     let (name, index) = statement.target().unwrap_or_default();
-    let table = Table::find(tx, name)?;
+    let table = request.find_table(tx, name)?;
     request.tables.evaluators.with(&table, |evaluator| {
         let Some(source) = Source::new(table.as_ref(), index, true) else {
             evaluator.statement(&request.text)?;

@@ -182,7 +182,7 @@ fn missing(arn: &str) -> DynamoError {
 }
 
 fn find(request: &Request, tx: &Transaction<'_>, arn: &str) -> Result<(Table, Stream)> {
-    let table = Table::find(tx, arn.split('/').nth(1).unwrap_or_default())?;
+    let table = request.find_table(tx, arn.split('/').nth(1).unwrap_or_default())?;
     let table = table.ok_or_else(|| missing(arn))?;
     let is_it = |one: &&Stream| {
         let is_kept = one
@@ -206,7 +206,9 @@ pub(super) fn list(request: &Request, tx: &Transaction<'_>) -> Result<String> {
     let mut streams = Vec::new();
     while streams.len() <= limit {
         let tables = match &input.table_name {
-            Some(name) => Vec::from_iter(Table::find(tx, name)?.filter(|one| one.name > after)),
+            Some(name) => {
+                Vec::from_iter(request.find_table(tx, name)?.filter(|one| one.name > after))
+            }
             None => Table::with_expiring_data(tx, &after)?,
         };
         let Some(last) = tables.last() else {
@@ -382,7 +384,7 @@ pub(super) async fn records(request: Arc<Request>) -> Result<String> {
     let input: GetRecordsRequest = parse(&request.text)?;
     let position = Position::decode(&input.shard_iterator);
     let position = position.ok_or_else(|| invalid("Invalid ShardIterator"))?;
-    let (store, owner) = (&request.tables.store, &request.owner);
+    let (store, owner) = (&request.tables.store, request.owner.account());
     let (own, arn) = (Arc::clone(&request), position.arn.clone());
     let found = store.read(owner, move |tx| -> Result<_> {
         let (table, stream) = find(&own, tx, &arn)?;

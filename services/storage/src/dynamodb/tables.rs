@@ -19,14 +19,17 @@ const TABLES_MAX: u64 = 2_500;
 /// "12,000 read units per second" and "4,000 write units per second".
 const WARM: (u64, u64) = (12_000, 4_000);
 
-/// Returns the table that a request names by its name or its ARN.
-fn table_name(input: &Value) -> &str {
-    let of_arn = input["ResourceArn"]
-        .as_str()
-        .and_then(|arn| arn.split('/').nth(1));
-    of_arn
-        .or_else(|| input["TableName"].as_str())
-        .unwrap_or_default()
+/// Returns the table that a request names. The operation selects the member, because the gateway
+/// has authorized only that one.
+fn table_name(request: &Request) -> &str {
+    let name = match request.operation.as_str() {
+        "ListTagsOfResource" | "TagResource" | "UntagResource" => {
+            let arn = request.input["ResourceArn"].as_str();
+            arn.and_then(|arn| arn.split('/').nth(1))
+        }
+        _ => request.input["TableName"].as_str(),
+    };
+    name.unwrap_or_default()
 }
 
 /// Collects the values of all members that are called `IndexName`.
@@ -42,7 +45,7 @@ fn index_names<'a>(value: &'a Value, names: &mut Vec<&'a str>) {
 /// Checks what the evaluator does not.
 fn check(request: &Request, old: Option<&Table>) -> Result<()> {
     let input = &request.input;
-    check_names([table_name(input)])?;
+    check_names([table_name(request)])?;
     let existing = old.into_iter().flat_map(|table| &table.indexes);
     let mut indexes: Vec<&str> = existing.map(|index| &*index.definition.name).collect();
     index_names(input, &mut indexes);
@@ -68,7 +71,7 @@ fn check(request: &Request, old: Option<&Table>) -> Result<()> {
         };
         return Err(invalid(format!(
             "{problem}: TableName: {}",
-            table_name(input)
+            table_name(request)
         )));
     }
     Ok(())
@@ -76,7 +79,7 @@ fn check(request: &Request, old: Option<&Table>) -> Result<()> {
 
 /// Returns a new table without indexes, if the account may have another one.
 fn create(request: &Request, tx: &Transaction<'_>, evaluator: &Evaluator) -> Result<Table> {
-    let (name, owner) = (table_name(&request.input), &request.owner);
+    let (name, owner) = (table_name(request), request.owner.account());
     tx.lock([Lock::exclusive(format!("dynamodb account/{owner}"))]);
     let sql = "SELECT count(*) FROM dynamodb_tables WHERE owner = $1";
     if tx.first::<(u64,)>(sql, params![owner])? >= Some((TABLES_MAX,)) {
@@ -88,7 +91,7 @@ fn create(request: &Request, tx: &Transaction<'_>, evaluator: &Evaluator) -> Res
     let table = Table {
         id: tx.next_id()?,
         name: name.to_owned(),
-        owner: owner.clone(),
+        owner: owner.to_owned(),
         keys: metadata.keys(&metadata.key_elements()?)?,
         indexes: Vec::new(),
         streams: Vec::new(),
@@ -139,8 +142,9 @@ fn follow_definition(request: &Request, tx: &Transaction<'_>, table: &mut Table)
 
 /// Executes an operation that creates, changes or deletes a table.
 pub(super) fn change(request: &Request, tx: &Transaction<'_>) -> Result<String> {
-    let (operation, name) = (request.operation.as_str(), table_name(&request.input));
-    let old = Table::lock(tx, name)?;
+    let (operation, name) = (request.operation.as_str(), table_name(request));
+    Table::lock(tx, name);
+    let old = request.find_table(tx, name)?;
     check(request, old.as_ref())?;
     let mut evaluator = Evaluator::new()?;
     evaluator.define(&Vec::from_iter(&old))?;
@@ -174,7 +178,7 @@ pub(super) fn change(request: &Request, tx: &Transaction<'_>) -> Result<String> 
 
 /// Executes an operation that reads the definition of a table.
 pub(super) fn describe(request: &Request, tx: &Transaction<'_>) -> Result<String> {
-    let table = Table::find(tx, table_name(&request.input))?;
+    let table = request.find_table(tx, table_name(request))?;
     let evaluate = |evaluator: &mut Evaluator| evaluator.run(&request.operation, &request.text);
     let mut response: Value =
         serde_json::from_str(&request.tables.evaluators.with(&table, evaluate)?)?;
@@ -213,7 +217,7 @@ pub(super) fn disabled_feature(request: &Request, tx: &Transaction<'_>) -> Resul
         table_name: name,
         index_name,
     } = parse(&request.text)?;
-    if Table::find(tx, &name)?.is_none() {
+    if request.find_table(tx, &name)?.is_none() {
         let text = format!("Requested resource not found: Table: {name} not found");
         return Err(DynoxideError::ResourceNotFoundException(text).into());
     }

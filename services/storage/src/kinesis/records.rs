@@ -250,6 +250,7 @@ fn page(request: &Request<'_, '_>, max_bytes: u64) -> OperationResult {
     let (document,) =
         found.ok_or_else(|| missing("The stream of the iterator no longer exists."))?;
     let stream: Stream = serde_json::from_str(&document)?;
+    request.check_owner(&stream.name)?;
     let limit = request.limit("Limit", GET_MAX);
     // A page that is cut ends with the first record that does not fit.
     let (mut rows, is_cut) = request.tx.page::<(i64, i64, String, Vec<u8>)>(Page {

@@ -268,7 +268,7 @@ pub(super) fn limits(request: &Request<'_, '_>) -> OperationResult {
         CAST(coalesce(sum(is_on_demand), 0) AS BIGINT) FROM kinesis_streams WHERE owner = $1";
     let sums = request
         .tx
-        .first::<(u64, u64)>(sql, params![request.owner])?;
+        .first::<(u64, u64)>(sql, params![request.owner.account()])?;
     let (open, on_demand) = sums.unwrap_or_default();
     Ok(json!({
         "ShardLimit": SHARDS_MAX,

@@ -15,7 +15,7 @@ on_both_engines!(operations, a_reader_misses_no_record_of_concurrent_writers);
 /// The cases share one database, because PostgreSQL takes seconds to start.
 async fn operations(database: &TestDatabase) {
     let store = database.open(&NodeEnv::system()).await;
-    let cases: [fn(&Server); 10] = [
+    let cases: [fn(&Server); 11] = [
         records_are_read_in_order_from_each_position,
         open_shards_have_every_key_once_after_each_change,
         a_closed_shard_ends_with_its_last_record_and_names_its_children,
@@ -26,6 +26,7 @@ async fn operations(database: &TestDatabase) {
         a_consumer_has_its_own_tags,
         the_size_limit_of_records_can_be_raised,
         a_batch_wakes_readers_and_counts_until_it_expires,
+        no_operation_reaches_the_stream_of_another_account,
     ];
     tokio::task::block_in_place(|| {
         for case in cases {
@@ -90,10 +91,16 @@ impl Server {
         store.space().usage()
     }
 
-    /// Returns the response, or the kind of the error.
+    /// Calls an operation as the owner of its stream.
     fn call(&self, operation: &str, input: Value) -> Result<Value, String> {
-        let body = Bytes::from(input.to_string());
-        let responding = Arc::clone(&self.streams).respond(OWNER, operation, body);
+        let owner = input["StreamName"].as_str().map_or(MANAGEMENT, owner_of);
+        self.call_as(owner, operation, &input)
+    }
+
+    /// Returns the response, or the kind of the error.
+    fn call_as(&self, owner: &str, operation: &str, input: &Value) -> Result<Value, String> {
+        let (owner, body) = (Owner(Some(owner.to_owned())), input.to_string().into());
+        let responding = Arc::clone(&self.streams).respond(&owner, operation, body);
         let (status, text) = self.runtime.block_on(responding);
         let response: Value = match text.as_str() {
             "" => Value::Null,
@@ -320,6 +327,32 @@ fn an_account_at_its_quota_can_delete_a_stream_and_write_again(server: &Server) 
         assert!(space.usage().is_empty());
     }
     space.set_quota(OWNER, None);
+}
+
+fn no_operation_reaches_the_stream_of_another_account(server: &Server) {
+    let named = json!({"StreamName": "s"});
+    server.call("CreateStream", named.clone()).unwrap();
+    server.put("YQ==", 0);
+    let described = server.call("DescribeStream", named.clone());
+    let mut input = json!({
+        "StreamName": "s", "ShardId": "shardId-000000000000", "ShardIteratorType": "TRIM_HORIZON",
+        "Data": "YQ==", "PartitionKey": "k", "MaxRecordSizeInKiB": 2048, "TargetShardCount": 2,
+    });
+    let iterator = server.call("GetShardIterator", input.clone()).unwrap();
+    input["ShardIterator"] = iterator["ShardIterator"].clone();
+
+    let has_no_stream = ["DescribeLimits", "ListStreams"];
+    for (operation, _) in OPERATIONS {
+        if !has_no_stream.contains(&operation) {
+            let response = server.call_as(OWNER, operation, &input);
+            assert_eq!(
+                response.unwrap_err(),
+                "AccessDeniedException",
+                "{operation}"
+            );
+        }
+    }
+    assert_eq!(server.call("DescribeStream", named), described);
 }
 
 fn a_deleted_stream_disappears_with_its_records(server: &Server) {

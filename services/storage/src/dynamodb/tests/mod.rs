@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::Tables;
 use super::arns::ArnScope;
-use crate::json::Backend as _;
+use crate::json::{Backend as _, Owner};
 use crate::store::testing::{ACCOUNT, REGION, TestDatabase, on_both_engines};
 use crate::store::{Store, params};
 
@@ -23,6 +23,7 @@ const NOW_S: u64 = 1_800_000_000;
 struct Server {
     tables: Arc<Tables>,
     clock: Arc<ManualClock>,
+    owner: Owner,
 }
 
 impl Server {
@@ -35,7 +36,11 @@ impl Server {
             ArnScope::new(REGION, ACCOUNT),
             &node_env,
         ));
-        Self { tables, clock }
+        Self {
+            tables,
+            clock,
+            owner: Owner(Some(OWNER.to_owned())),
+        }
     }
 
     async fn start(database: &TestDatabase) -> Self {
@@ -43,7 +48,8 @@ impl Server {
     }
 
     async fn send(&self, operation: &str, input: &Value) -> Result<Value, Value> {
-        let response = Arc::clone(&self.tables).respond(OWNER, operation, input.to_string().into());
+        let response =
+            Arc::clone(&self.tables).respond(&self.owner, operation, input.to_string().into());
         let (status, text) = response.await;
         assert!(!status.is_server_error(), "{operation} {input}: {text}");
         let body = serde_json::from_str(&text).unwrap();
@@ -160,7 +166,77 @@ on_both_engines!(
     items_and_records_expire,
     pages_end_after_a_megabyte_and_keys_may_have_their_full_size,
     an_account_at_its_quota_can_delete_and_write_again,
+    no_operation_reaches_the_table_of_another_account,
 );
+
+async fn no_operation_reaches_the_table_of_another_account(database: &TestDatabase) {
+    let blue = Server::start(database).await;
+    let red = Server {
+        owner: Owner(Some("222222222222".to_owned())),
+        ..blue.clone()
+    };
+    let table = blue.create(with_stream("NEW_IMAGE")).await;
+    blue.put("a", json!({})).await;
+    let (arn, stream) = (&table["TableArn"], &table["LatestStreamArn"]);
+    let described = blue.call("DescribeTable", json!({})).await;
+
+    let (key, select) = (json!({ "id": { "S": "a" } }), "SELECT * FROM tab");
+    let delete = json!({ "Statement": "DELETE FROM tab WHERE id = 'a'" });
+    let item = json!({ "TableName": "tab", "Key": key });
+    let cases = [
+        (
+            "CreateTable DeleteTable DescribeContributorInsights DescribeTable DescribeTimeToLive
+            ListStreams Query Scan UpdateTable UpdateTimeToLive",
+            json!({ "TableName": "tab" }),
+        ),
+        ("DeleteItem GetItem UpdateItem", item.clone()),
+        ("PutItem", json!({ "TableName": "tab", "Item": key })),
+        (
+            "BatchGetItem",
+            json!({ "RequestItems": { "tab": { "Keys": [key] } } }),
+        ),
+        (
+            "BatchWriteItem",
+            json!({ "RequestItems": { "tab": [{ "DeleteRequest": { "Key": key } }] } }),
+        ),
+        (
+            "TransactGetItems",
+            json!({ "TransactItems": [{ "Get": item }] }),
+        ),
+        (
+            "TransactWriteItems",
+            json!({ "TransactItems": [{ "Delete": item }] }),
+        ),
+        ("ExecuteStatement", json!({ "Statement": select })),
+        ("ExecuteStatement", delete.clone()),
+        ("BatchExecuteStatement", json!({ "Statements": [delete] })),
+        (
+            "ExecuteTransaction",
+            json!({ "TransactStatements": [delete] }),
+        ),
+        (
+            "ListTagsOfResource TagResource UntagResource",
+            json!({ "ResourceArn": arn }),
+        ),
+        (
+            "DescribeStream GetShardIterator",
+            json!({ "StreamArn": stream, "ShardId": "s", "ShardIteratorType": "LATEST" }),
+        ),
+        (
+            "GetRecords",
+            json!({ "ShardIterator": blue.iterator(stream).await }),
+        ),
+    ];
+    for (operations, input) in cases {
+        for operation in operations.split_whitespace() {
+            let error = red.send(operation, &input).await.unwrap_err().to_string();
+            assert!(error.contains(Owner::DENIED), "{operation}: {error}");
+        }
+    }
+
+    assert_eq!(blue.call("DescribeTable", json!({})).await, described);
+    assert_eq!(blue.call("Scan", json!({})).await["Count"], 1);
+}
 
 async fn concurrent_writers_lose_no_update_and_readers_miss_no_record(database: &TestDatabase) {
     const ROUNDS: i64 = 25;
