@@ -29,8 +29,8 @@ pub(crate) struct AccountsArgs {
     /// Print JSON.
     #[arg(long, global = true)]
     json: bool,
-    /// Address or URL of a gateway or a load balancer. [default: that of AWS_ENDPOINT_URL, else of the
-    /// context, else 127.0.0.1:9100]
+    /// Address or URL of a gateway or a load balancer. [default: AWS_ENDPOINT_URL, then the cluster
+    /// of `hearth context show`, then 127.0.0.1:9100]
     #[arg(long, global = true, value_name = "HOST:PORT")]
     gateway: Option<String>,
 }
@@ -38,26 +38,28 @@ pub(crate) struct AccountsArgs {
 #[derive(Clone, Debug, Serialize, clap::Args)]
 #[serde(rename_all = "PascalCase")]
 struct Quotas {
-    /// Maximum number of concurrent executions. 0 is the default: accounts.concurrency of the controllers.
+    /// Maximum number of concurrent executions. With 0, the controllers' option
+    /// `accounts.concurrency` applies.
     #[arg(long, value_parser = clap::value_parser!(u32).range(0..=QUOTA_MAX))]
     #[serde(skip_serializing_if = "Option::is_none")]
     concurrency: Option<u32>,
-    /// Maximum API requests per second at each gateway. Further requests wait, or are throttled. 0 is
-    /// the default: no limit.
+    /// Maximum API requests per second at each gateway. Further requests wait, or are throttled.
+    /// With 0, the default, there is no limit.
     #[arg(long, value_parser = clap::value_parser!(u32).range(0..=QUOTA_MAX))]
     #[serde(skip_serializing_if = "Option::is_none")]
     request_rate: Option<u32>,
-    /// The weakest sandbox in which the account's functions run: native or gvisor. It cannot lower
-    /// accounts.sandbox of the controllers.
+    /// The weakest sandbox in which the account's functions run: native or gvisor. The controllers'
+    /// option `accounts.sandbox` applies if it is stronger.
     #[arg(long)]
     #[serde(skip_serializing_if = "Option::is_none")]
     sandbox: Option<MinimumSandbox>,
-    /// Whether the account's functions run only on workers with its id in the label reserved-for.
+    /// Whether the account's functions run only on workers whose label `reserved-for` has the
+    /// account's id.
     #[arg(long)]
     #[serde(skip_serializing_if = "Option::is_none")]
     reserved_workers: Option<bool>,
-    /// Maximum size of the buckets, tables and streams, such as 50GiB. 0 is the default: a fair share
-    /// of the disk.
+    /// Maximum size of the buckets, tables and streams, such as 50GiB. With 0, the default, the
+    /// account gets a fair share of the disk.
     #[arg(long = "storage", value_name = "SIZE", value_parser = parse_size)]
     #[serde(skip_serializing_if = "Option::is_none")]
     storage_bytes: Option<u64>,
@@ -100,7 +102,7 @@ enum AccountsCommand {
         #[command(flatten)]
         quotas: Quotas,
     },
-    /// Stop the keys, sessions, triggers and URLs of an account. Its data is kept.
+    /// Disable the keys, sessions, triggers and URLs of an account. Its data is kept.
     Suspend {
         /// Name or id of the account.
         account: String,
@@ -121,7 +123,8 @@ enum AccountsCommand {
     Delete {
         /// Name or id of the account.
         account: String,
-        /// The account's name, as confirmation. A terminal asks for it if it is missing.
+        /// The account's name, as confirmation. On a terminal, you are prompted for it if you leave
+        /// it out.
         #[arg(long, value_name = "NAME")]
         confirm: Option<String>,
     },
@@ -298,7 +301,6 @@ impl AccountsClient {
     }
 }
 
-// Harmless: writing to a `String` cannot fail.
 fn table(accounts: &[Account]) -> String {
     let width = accounts
         .iter()

@@ -39,8 +39,8 @@ pub(crate) struct UsageArgs {
     /// Print CSV with the columns of FOCUS 1.2, and a line for each day.
     #[arg(long)]
     csv: bool,
-    /// Address of a gateway or a load balancer. [default: that of AWS_ENDPOINT_URL, else of the
-    /// context, else 127.0.0.1:9100]
+    /// Address of a gateway or a load balancer. [default: AWS_ENDPOINT_URL, then the cluster of
+    /// `hearth context show`, then 127.0.0.1:9100]
     #[arg(long, value_name = "HOST:PORT")]
     gateway: Option<String>,
 }
@@ -72,7 +72,6 @@ impl Month {
     fn read(text: &str) -> anyhow::Result<Self> {
         let day = format!("{text}-01");
         let date = Date::parse(&day, format_description!("[year]-[month]-[day]"));
-        // Harmless: the error shows the right form instead of the parser's text.
         let date = date
             .ok()
             .with_context(|| format!("{text} is not a month; write for example 2026-12"))?;

@@ -326,7 +326,6 @@ impl Machine for ReplicatedState {
     fn after_apply(&self) {
         let mut pending = self.pending.lock();
         for change in pending.drain(..) {
-            // Harmless: no reader is subscribed.
             let _ = self.changes.send(change);
         }
     }

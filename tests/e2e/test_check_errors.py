@@ -24,6 +24,9 @@ violations = runpy.run_path(str(ROOT / "scripts" / "check-errors"))["violations"
         "let is_mine = claim().await.unwrap_or(false);",
         "let Ok(one) = read() else { return };",
         "if let Ok(one) = read() { keep(one); }",
+        "let _ = client.send(request).await;",
+        "drop(timeout(limit, store.write(value)).await);",
+        "let _ = writeln!(file, line);",
     ],
 )
 def test_a_discarded_error_needs_a_reason(code):
@@ -44,6 +47,10 @@ def test_a_discarded_error_needs_a_reason(code):
         "let name = input.name.unwrap_or_default();",
         "select! { _ = tick => {} }",
         'let text = "read().ok()";',
+        "let _ = reply.send(result);",
+        "drop(timeout(pause, queue.completed.notified()).await);",
+        "use std::fmt::Write; let _ = writeln!(text, line);",
+        "let key = json::from_slice(secret).ok().context(problem)?;",
     ],
 )
 def test_a_handled_error_needs_none(code):

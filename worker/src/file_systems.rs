@@ -70,7 +70,6 @@ impl FileSystems {
         let open = move || {
             let mount = FileSystemMount::open(&options, target);
             let mount = mount.map_err(|error| format!("{}: {error}", options.directory.display()));
-            // Harmless: The caller has logged its timeout.
             let _ = done.send(mount);
         };
         // The runtime's blocking pool is not used, because the worker waits for it when it stops.

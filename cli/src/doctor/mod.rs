@@ -99,7 +99,6 @@ impl Report {
             .count()
     }
 
-    // Harmless: writing to a `String` cannot fail.
     fn text(&self) -> String {
         let mut text = String::new();
         for finding in &self.findings {

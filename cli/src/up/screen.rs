@@ -50,7 +50,6 @@ impl StartupProgress {
         nodes
             .filter(|(node, ready)| **ready && self.shown.insert(node.id))
             .fold(String::new(), |mut text, (node, _)| {
-                // Harmless: writing to a `String` cannot fail.
                 let _ = writeln!(text, "  {} {} is ready", node.role.as_str(), node.id);
                 text
             })

@@ -310,7 +310,6 @@ impl CapacityRequests {
         self.waiting = self.waiting.saturating_sub(group.waiters.len());
         for waiter in group.waiters {
             let reply = reply(&waiter);
-            // Harmless: the gateway has disconnected.
             let _ = waiter.reply.send(reply);
         }
     }

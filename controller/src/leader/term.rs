@@ -260,11 +260,9 @@ impl LeaderTerm {
                     release: self.sessions.release(id).to_owned(),
                     runtimes: w.runtimes.clone(),
                 });
-                // Harmless: the caller has disconnected.
                 let _ = reply.send(status.collect());
             }
             LeaderEvent::UnbackedReservations { reply } => {
-                // Harmless: the caller has disconnected.
                 let _ = reply.send(self.reservations.unbacked.clone());
             }
             LeaderEvent::Provisioned {
@@ -272,7 +270,6 @@ impl LeaderTerm {
                 name,
                 reply,
             } => {
-                // Harmless: the caller has disconnected.
                 let _ = reply.send(self.provisioned_status(&account, &name));
             }
             LeaderEvent::Need { request, reply } => self.on_need(request, reply),

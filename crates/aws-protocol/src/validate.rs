@@ -369,7 +369,6 @@ fn render(shape: &'static Shape, value: &Value) -> String {
     out
 }
 
-// Harmless: writing to a `String` cannot fail.
 fn render_into(shape: &'static Shape, value: &Value, out: &mut String) {
     if shape.sensitive {
         out.push_str("***");

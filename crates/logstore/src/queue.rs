@@ -239,7 +239,6 @@ impl Queue {
     /// Waits until an event is appended, and then a little longer so that more events accumulate.
     /// Batching matters because one write per event would cost as much as the invocation that
     /// printed it. Returns early if a caller needs the events or after `max`.
-    // Harmless: A timeout only ends the wait. The writer checks the queue in any case.
     pub(crate) async fn wait(&self, max: Duration) {
         let _ = tokio::time::timeout(max, self.wake.notified()).await;
         let _ = tokio::time::timeout(GATHER, self.hurry.notified()).await;

@@ -169,7 +169,6 @@ impl Writer {
         self.shared.written.send_replace(appended);
         if self.tail.receiver_count() > 0 {
             for chunk in chunks(groups, self.shared.options.source) {
-                // Harmless: Sending fails only if no listener is left.
                 let _ = self.tail.send(chunk);
             }
         }

@@ -138,7 +138,6 @@ fn push(trace_id: &mut String, entries: &[(LineageId, u32)]) {
     trace_id.push_str(FIELD);
     for (at, (mark, runs)) in entries.iter().enumerate() {
         let separator = if at == 0 { "" } else { "|" };
-        // Harmless: Writing into a string cannot fail.
         let _ = write!(trace_id, "{separator}{:08x}:{runs}", mark.0);
     }
 }

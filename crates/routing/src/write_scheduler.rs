@@ -92,7 +92,6 @@ impl WriteScheduler {
                 return;
             };
             // No wake-up is lost, because `completed` remembers one that came after the check.
-            // Harmless: After a timeout, the loop checks the window again.
             let _ = tokio::time::timeout(delay, queue.completed.notified()).await;
         }
     }

@@ -125,7 +125,6 @@ fn decode(buffer: &mut BytesMut) -> Option<Event> {
     // A header has the length of its name, the name, a type, the length of its value and the value.
     let name_bytes = usize::from(*message.get(PRELUDE_BYTES)?);
     let mut value = message.get(PRELUDE_BYTES + name_bytes + 2..payload.start)?;
-    // Harmless: this process encoded the message, so its first header is complete.
     let length = usize::from(value.try_get_u16().ok()?);
     let name = String::from_utf8_lossy(value.get(..length)?).into_owned();
     let payload = buffer.split_to(total).freeze().slice(payload);

@@ -93,7 +93,6 @@ pub(super) async fn launch(engine: Arc<Engine>, sandbox: Arc<Sandbox>, tracepare
         Err(LaunchError::Platform(rejection)) => {
             warn!(version = %sandbox.pool.key, reason = ?rejection.reason, detail = rejection.detail, "a sandbox could not be started");
             sandbox.on_start_failed();
-            // Harmless: An error means that no gateway is connected.
             let _ = engine.starts.rejections.send(pb::StartRejection {
                 version: Some((&sandbox.pool.key).into()),
                 reason: rejection.reason.into(),

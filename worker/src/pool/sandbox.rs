@@ -238,7 +238,6 @@ impl Sandbox {
         let mut inner = self.inner();
         let (waiting, receiver) = oneshot::channel();
         if let Some(delivery) = self.redeliver_event(&inner, now) {
-            // Harmless: This cannot fail, because the receiver exists here.
             let _ = waiting.send(delivery);
             return Ok(receiver);
         }

@@ -77,7 +77,6 @@ impl Cron {
             let hours = self.hours.iter();
             let mut times = hours.flat_map(|hour| self.minutes.iter().map(|m| (*hour, *m)));
             times.find_map(|(hour, minute)| {
-                // Harmless: the hours and minutes were checked when the expression was parsed.
                 let at = PrimitiveDateTime::new(date, Time::from_hms(hour, minute, 0).ok()?);
                 (at > after).then_some(at)
             })

@@ -107,7 +107,6 @@ fn rate(text: &str) -> Option<u64> {
 }
 
 /// Parses `2026-12-24T18:00:00`.
-// Harmless: after `None`, the expression is rejected.
 fn at(text: &str) -> Option<PrimitiveDateTime> {
     let (date, time) = text.split_once('T')?;
     let numbers = |text: &str, mark: char| -> Option<[u16; 3]> {

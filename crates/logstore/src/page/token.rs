@@ -161,7 +161,6 @@ fn to_decimal(bytes: [u8; 24]) -> String {
         .iter()
         .rev()
         .fold(String::new(), |mut digits, chunk| {
-            // Harmless: Writing into a string cannot fail.
             let _ = write!(digits, "{chunk:09}");
             digits
         });

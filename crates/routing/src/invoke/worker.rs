@@ -70,7 +70,6 @@ struct PendingInvocation {
 
 impl PendingInvocation {
     fn respond(self, result: Result<WorkerReply, AttemptFailure>) {
-        // Harmless: Sending fails only if the caller has already left.
         let _ = self.reply.send(result);
     }
 }

@@ -398,7 +398,6 @@ impl Heap {
 
 /// Adds a number to a text.
 pub(super) fn write(out: &mut String, value: &impl std::fmt::Display) {
-    // Harmless: a `String` accepts every write.
     let _ = write!(out, "{value}");
 }
 

@@ -55,7 +55,6 @@ impl TimeSpan {
                 let year = i32::try_from(begin / 12).ok()?;
                 let month = u8::try_from(begin % 12 + 1).ok()?;
                 let month = Month::try_from(month).ok()?;
-                // Harmless: a date that is out of range is a missing value.
                 let date = Date::from_calendar_date(year, month, 1).ok()?;
                 let begin = OffsetDateTime::new_utc(date, Time::MIDNIGHT);
                 Some(begin.unix_timestamp() as f64 * 1_000.0)

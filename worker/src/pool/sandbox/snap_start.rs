@@ -47,7 +47,6 @@ impl SnapStartPhase {
         if let Self::Template(sender) = self
             && let Some(sender) = sender.take()
         {
-            // Harmless: Sending fails only if the build of the snapshot was abandoned.
             let _ = sender.send(result);
         }
     }

@@ -192,7 +192,6 @@ async fn socket_inside(network: OwnedFd) -> io::Result<TcpSocket> {
             let socket = setns(&network, CloneFlags::CLONE_NEWNET)
                 .map_err(io::Error::from)
                 .and_then(|()| socket2::Socket::new(Domain::IPV4, Type::STREAM, None));
-            // Harmless: The caller may have stopped waiting.
             let _ = done.send(socket);
         })?;
     let socket = created.await.map_err(io::Error::other)??;

@@ -118,7 +118,6 @@ fn listen(socket: Arc<OwnedFd>, shim: Arc<Shim>) -> Result<Receiver<()>, StepErr
             let is_graceful = matches!(&received, Ok((length, _)) if word[..*length] == *TERMINATE);
             shim.signal(if is_graceful { "TERM" } else { "KILL" });
             if !matches!(received, Ok((1.., _))) {
-                // Harmless: An error means that the shim is already exiting.
                 let _ = closed.send(());
                 return;
             }

@@ -69,7 +69,6 @@ iifname != "{UPLINK}" {REJECT}
 }
 
 /// Returns the commands that replace the rules of the security groups.
-// Harmless: Writing to a `String` cannot fail.
 pub(super) fn groups(firewall: &Firewall) -> String {
     let mut text = String::new();
     for (chain, peer, permits, otherwise) in [

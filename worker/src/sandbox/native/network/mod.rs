@@ -91,7 +91,6 @@ impl Egress {
             if router.is_none() {
                 match router::create_router(&policy) {
                     Ok((created, watched)) => {
-                        // Harmless: An error means that the start was abandoned.
                         let _ = sender.send(Ok(watched));
                         router = Some(created);
                     }
