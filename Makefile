@@ -17,22 +17,21 @@ help:
 	@echo "To try Hearth:"
 	@echo "  make demo      build, start a cluster, deploy an application, kill every node, print the console's link"
 	@echo
-	@echo "Before you commit (.ci/run runs check and test):"
+	@echo "Before you commit:"
 	@echo "  make fix       format Rust and Python, and apply the fixes of clippy and ruff"
 	@echo "  make check     formatting, lints, generated code, architecture, console, Helm chart; changes no source file"
-	@echo "  make test SUITE=quick  only the tests that your change can affect (uses sudo)"
-	@echo "  make test      Rust tests, the simulation, then real clusters with real clients (uses sudo)"
+	@echo "  make test      the Rust tests, and an end-to-end test of each promise in the README (uses sudo)"
+	@echo "  make test SUITE=quick     only the tests that your change can affect"
+	@echo "  make test SUITE=extended  the other tests that every change must pass. .ci/run runs all of these"
 	@echo
 	@echo "Now and then:"
-	@echo "  make test SUITE=release  every suite and each benchmark, with a table; it resumes after a failure"
-	@echo "  make dist      build a release in dist/: archive, packages, runtimes, image, chart, offline bundle, SBOM (uses sudo)"
+	@echo "  make test SUITE=list      all suites, with their tiers and time budgets. HEARTH=file tests that executable"
+	@echo "  make test SUITE=release   build the executable that ships, and test it; a second run resumes"
+	@echo "  make dist      build a release in dist/: executable, packages, runtimes, image, chart, offline bundle, SBOM (uses sudo)"
 	@echo "  make docs      build the documentation site with mdBook, and the API docs"
 	@echo "  make audit     licences, bans, sources and advisories of dependencies; the GitHub workflows"
 	@echo "  make setup     install the compiler, Debian packages and .venv"
-	@echo "  make runtimes  build Hearth and install two runtimes, so that you can run scripts/as-root .venv/bin/pytest FILE"
-	@echo
-	@echo "make test SUITE=... runs one suite. PROFILE=release tests the optimised build."
-	@scripts/test --list
+	@echo "  make runtimes  build Hearth and install what its tests need, so that you can run scripts/as-root .venv/bin/pytest FILE"
 	@echo
 	@echo "make sim NAME=... runs a whole cluster in a deterministic simulation."
 	@scripts/sim --list
@@ -78,4 +77,4 @@ setup:
 	scripts/setup
 
 runtimes:
-	@. scripts/lib.sh; prepare
+	@scripts/test --prepare e2e

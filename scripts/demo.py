@@ -20,7 +20,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "tests"))
 
-os.environ.setdefault("HEARTH_PROFILE", "demo")
+os.environ.setdefault("HEARTH", str(ROOT / "target/demo/hearth"))
 from support import album  # noqa: E402
 from support.harness import HEARTH, Cluster, active, create, hearth, invoke, until, zipped  # noqa: E402
 from support.principals import allow, create_role  # noqa: E402

@@ -1,13 +1,14 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2034 # other scripts use the variables
 # Functions that the scripts behind the make targets share. Source this file from the root of the repository.
 
 [ "$(uname -s)" = Linux ] || { echo "Hearth needs Linux: open this folder in its dev container (.devcontainer)." >&2; exit 2; }
 
-PROFILE=${PROFILE:-debug}
 JOBS=${JOBS:-$(nproc)}
 RUNTIMES=target/runtimes
 MATPLOTLIB=matplotlib==3.11.2
-RELEASE_PACKAGES=(--package hearth --package hearth-worker)
+VERSION=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+# Incremental compilation makes a first build slower, and doubles its size. Export 1 if you build again and again.
+export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 
 # Prints a command and runs it.
 run() {
@@ -20,7 +21,7 @@ fail() {
   exit 2
 }
 
-# Exits because this machine lacks something that only the user can provide. `make test SUITE=release` reports that as not run, and fails.
+# Exits because this machine lacks something that only the user can provide. A tier of `make test` reports that as not run, and fails.
 UNAVAILABLE=77
 unavailable() {
   echo "$*" >&2
@@ -74,68 +75,37 @@ dispatch() {
 }
 script=scripts/${0##*/}
 
-# Cargo unifies features across the selected packages, so another selection would build most dependencies again.
-# All debug builds therefore select the whole workspace. Release builds leave out the simulation, which would distort measurements.
+# Cargo unifies features across the selected packages and their tests, so another selection would build most dependencies again.
+# All debug builds therefore select the whole workspace and at least one test program.
 # shellcheck disable=SC2120 # the arguments are optional
-build_debug() { run cargo build --locked --profile test --workspace --all-targets "$@"; }
-build_release() { run cargo build --locked --release "${RELEASE_PACKAGES[@]}" --bins; }
+build_tests() { run cargo build --locked --profile test --workspace --all-targets "$@"; }
 
-# Prints cargo's flag for PROFILE.
-profile_flag() { [ "$PROFILE" != release ] || echo --release; }
-
-# Installs the tools, builds Hearth, and installs CRIU, gVisor and the two runtimes that nearly all tests use.
-prepare() {
-  [ -z "${is_prepared-}" ] || return 0
-  is_prepared=yes
-  is_debian || fail "The tests install packages of Debian 12: run them there, or in the dev container (.devcontainer)."
-  check_machine 10 "target/$PROFILE"
-  run scripts/setup
-  if [ "$PROFILE" = release ]; then build_release; else build_debug; fi
-  run scripts/as-root "target/$PROFILE/hearth" runtime install python3.11 provided.al2023 criu gvisor --runtimes-dir $RUNTIMES
+# build PROFILE: builds target/PROFILE/hearth.
+build() {
+  case $1 in
+    debug) run cargo build --locked --profile test --workspace --bin hearth --test source_tree ;;
+    # The C dependencies are compiled again whenever this time changes.
+    *) SOURCE_DATE_EPOCH=0 run cargo build --locked --profile "$1" --package hearth --bin hearth ;;
+  esac
 }
 
-# Installs these runtimes and the Debian packages that they need, and compiles their test functions.
-# `go` stands for a Go function on provided.al2023.
+check_test_machine() {
+  is_debian || fail "The tests install packages of Debian 12: run them there, or in the dev container (.devcontainer)."
+  check_machine 10 target/debug
+}
+
+# Installs these runtimes with the executable HEARTH, and the Debian packages that it needs for them.
 install_runtimes() {
-  local packages=() runtimes=() runtime
+  local packages=()
   has npm || packages+=(npm)
-  [[ " $*" != *" dotnet"* ]] || packages+=(mono-mcs)
   [[ " $*" != *" java"* ]] || has mvn || packages+=(maven)
   [[ " $*" != *" java"* ]] || has javac || packages+=(default-jdk-headless)
-  for runtime in "$@"; do
-    [ "$runtime" = go ] || runtimes+=("$runtime")
-  done
   run scripts/setup "${packages[@]}"
-  run scripts/as-root "target/$PROFILE/hearth" runtime install "${runtimes[@]}" --runtimes-dir $RUNTIMES
-  run scripts/build-functions "$@"
+  run scripts/as-root "$HEARTH" runtime install "$@" --runtimes-dir $RUNTIMES
 }
 
-run_python() { run scripts/as-root env HEARTH_PROFILE="$PROFILE" .venv/bin/python "$@"; }
-run_pytest() { run_python -m pytest -q --durations=20 --durations-min=8 "$@"; }
+# Interrupts a command that hangs, as Ctrl-C would. The limit 0 means none.
+DEADLINE=(timeout --foreground --signal=INT --kill-after=2m "${DEADLINE_MINUTES:-0}m")
+run_python() { run scripts/as-root "${DEADLINE[@]}" .venv/bin/python "$@"; }
 # Adds packages to .venv, and fails if one needs another version of a pinned client.
 pip_install() { run .venv/bin/pip install -q --disable-pip-version-check --constraint tests/requirements.txt "$@"; }
-
-# Builds an earlier commit in the worktree OLD_TREE, which is kept for the next time.
-OLD=${OLD:-${BASE-}}
-OLD_TREE=target/old
-build_old() {
-  local commit
-  commit=$(git rev-parse --verify "$OLD^{commit}")
-  git worktree prune
-  [ -e $OLD_TREE/.git ] || run git worktree add --detach $OLD_TREE "$commit"
-  run git -C $OLD_TREE checkout --quiet --detach "$commit"
-  # shellcheck disable=SC2046 # the flag may be absent
-  (cd $OLD_TREE && run cargo build --locked $(profile_flag) --package hearth)
-}
-
-# Builds the simulation in this cargo profile, and sets `simulator` to its executable.
-# shellcheck disable=SC2034 # the caller uses it
-build_simulator() {
-  if [ "$1" = dev ]; then
-    build_debug
-    simulator=target/debug/hearth-sim
-  else
-    run cargo build --locked --profile "$1" --package hearth-sim
-    simulator=target/$1/hearth-sim
-  fi
-}

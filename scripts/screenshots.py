@@ -1,6 +1,6 @@
 """Takes a screenshot of every screen of the console in both themes, on a real cluster, and updates the README's.
 
-After `make test SUITE=console`: scripts/as-root .venv/bin/python scripts/screenshots.py
+After `make runtimes`: scripts/as-root .venv/bin/python scripts/screenshots.py
 """
 
 import pathlib

@@ -1,6 +1,5 @@
 """One cluster of one process for the API tests; the cluster tests start their own."""
 
-import os
 import uuid
 
 import pytest
@@ -10,16 +9,14 @@ pytest.register_assert_rewrite("support")
 
 from support import harness, storage_role  # noqa: E402
 
-# In the suites `storage-role` and `postgres`, every cluster has a storage node instead of the servers of `hearth up`.
+# With HEARTH_TEST_STORAGE_ROLE, as in the suite `postgres`, every cluster has a storage node instead of the servers of `hearth up`.
 harness.Cluster = storage_role.selected_cluster()
 
 
-def pytest_terminal_summary(terminalreporter):
-    """Adds the skipped tests to the report of scripts/test."""
-    if path := os.environ.get("HEARTH_SKIPPED"):
-        with open(path, "a") as file:
-            for report in terminalreporter.stats.get("skipped", []):
-                print(f"{report.nodeid}: {report.longrepr[2].removeprefix('Skipped: ')}", file=file)
+def pytest_itemcollected(item):
+    """Gives a test that is known to take long its time budget, which scripts/suites.py reads from the JUnit report."""
+    if item.get_closest_marker("long"):
+        item.user_properties.append(("budget_seconds", 120))
 
 
 @pytest.fixture(scope="module")

@@ -15,8 +15,7 @@ import urllib.request
 from net import sh
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-PROFILE = os.environ.get("HEARTH_PROFILE", "debug")
-HEARTH = ROOT / "target" / PROFILE / "hearth"
+HEARTH = pathlib.Path(os.environ.get("HEARTH") or ROOT / "target/debug/hearth").absolute()
 RUNTIMES = pathlib.Path(os.environ.get("HEARTH_RUNTIMES", ROOT / "target" / "runtimes"))
 ACCESS_KEY, SECRET_KEY = "AKIDCHAOSCHAOSCHAOS0", "chaos-secret-of-this-run-only"
 SMALL_DISK_MIB = 192

@@ -17,6 +17,7 @@ from support.harness import ROOT, Cluster, create, invoke
 DIST = pathlib.Path(os.environ.get("DIST_DIR") or ROOT / "dist").resolve()
 VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 ARCH = {"x86_64": "amd64", "aarch64": "arm64"}[os.uname().machine]
+EXECUTABLE = DIST / f"hearth-linux-{ARCH}"
 ARCHIVE = DIST / f"hearth-{VERSION}-linux-{ARCH}.tar.gz"
 DEB = DIST / f"hearth_{VERSION}_{ARCH}.deb"
 RPM = DIST / f"hearth-{VERSION}-1.{os.uname().machine}.rpm"
@@ -116,14 +117,19 @@ def root(tmp_path_factory):
 
 def test_checksums_cover_all_files():
     checked = run("sha256sum", "--check", "--strict", "SHA256SUMS", cwd=DIST).splitlines()
-    files = [ARCHIVE, DEB, RPM, IMAGE, CHART, SBOM, BUNDLE, DIST / "install.sh", *RUNTIME_FILES]
+    files = [EXECUTABLE, ARCHIVE, DEB, RPM, IMAGE, CHART, SBOM, BUNDLE, DIST / "install.sh", *RUNTIME_FILES]
     assert sorted(checked) == sorted(f"{file.name}: OK" for file in files)
+
+
+def test_the_separate_executable_is_that_of_the_archive(folder):
+    run("tar", "-xf", ARCHIVE, "-C", folder, "--strip-components=1")
+    assert digest(EXECUTABLE) == digest(folder / "bin/hearth")
 
 
 def test_the_bundle_has_all_other_files(folder):
     run("tar", "-xf", BUNDLE, "-C", folder, "--strip-components=1")
     run("sha256sum", "--check", "--strict", "SHA256SUMS", cwd=folder)
-    separate = {file.name for file in (BUNDLE, *RUNTIME_FILES)}
+    separate = {file.name for file in (EXECUTABLE, BUNDLE, *RUNTIME_FILES)}
     expected = [line for line in (DIST / "SHA256SUMS").read_text().splitlines() if line.split()[1] not in separate]
     assert (folder / "SHA256SUMS").read_text().splitlines() == expected
 

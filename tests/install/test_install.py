@@ -25,7 +25,7 @@ import botocore.exceptions
 import pytest
 
 from machines import site
-from support.harness import ROOT, Threads, create, invoke, until
+from support.harness import HEARTH, ROOT, Threads, create, invoke, until
 from support.namespaces import inside
 from support.principals import error_of
 from support.stack_cases import trust
@@ -80,7 +80,7 @@ def replace_executable(machine, version):
     Returns whether that worked: an optimised build has the number in its instructions, so it only becomes another build."""
     path = machine.file("/usr/bin/hearth")
     own = machine.run("hearth --version").stdout.split()[1]
-    is_optimised = os.environ.get("HEARTH_PROFILE", "debug") != "debug"
+    is_optimised = HEARTH.parent.name != "debug"
     content = path.read_bytes()
     path.unlink()
     path.write_bytes(content + b"another build" if is_optimised else content.replace(own.encode(), version.encode()))

@@ -18,7 +18,7 @@ STATELESS_ROLES = ("gateway", "storage")
 ROLES = ("controller", "worker", "gateway", "storage", "postgres")
 # Without a domain, the cluster's URLs have this port, so the tests cannot choose another.
 PORT = 9100
-NEEDS = f"""make test SUITE=kubernetes IMAGE=REPOSITORY:TAG needs
+NEEDS = f"""IMAGE=REPOSITORY:TAG pytest tests/k8s needs
 - kubectl and helm (3.14 or newer) on PATH, and a current cluster. The tests create namespaces there and delete them
 - that image of `make dist` on its nodes, or in a registry (deploy/helm/README.md)
 - the local port {PORT}

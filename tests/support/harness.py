@@ -21,9 +21,8 @@ import boto3
 import botocore.config
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-PROFILE = os.environ.get("HEARTH_PROFILE", "debug")
 # The executable under test.
-HEARTH = pathlib.Path(os.environ.get("HEARTH") or ROOT / "target" / PROFILE / "hearth").absolute()
+HEARTH = pathlib.Path(os.environ.get("HEARTH") or ROOT / "target/debug/hearth").absolute()
 RUNTIMES = pathlib.Path(os.environ.get("HEARTH_RUNTIMES", ROOT / "target" / "runtimes"))
 BOOTSTRAP = ROOT / "target" / "examples" / "bootstrap"
 # boto3 finds the model of Hearth's own API here: `cluster.client(service="hearth")`.
@@ -359,6 +358,16 @@ def alive(pid):
 def processes(marker, folder="tmp"):
     """Processes of this host, by pid, that are in the sandbox which has this file in this folder."""
     return [int(path.split("/")[2]) for path in glob.glob(f"/proc/[0-9]*/root/{folder}/{marker}")]
+
+
+def release(marker):
+    """Deletes this file from /tmp of each sandbox, which lets code that waits for that continue. Returns whether there was one."""
+    paths = glob.glob(f"/proc/[0-9]*/root/tmp/{marker}")
+    for path in paths:
+        # The processes of one sandbox share the file, and may exit meanwhile.
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            os.unlink(path)
+    return bool(paths)
 
 
 def is_frozen(pid):

@@ -2,7 +2,7 @@
 //!
 //! A request may raise a node's memory by at most 8 times its size plus 16 MB, and may hold a
 //! thread for at most a second. This crate has one entry point for each format, and
-//! `tests/tests/untrusted_input.rs` rejects direct calls of the libraries behind them.
+//! `tests/tests/source_tree/untrusted_input.rs` rejects direct calls of the libraries behind them.
 //!
 //! - [`json`] and [`yaml`] parse documents.
 //! - [`json_path`] selects parts of documents.

@@ -2,7 +2,6 @@
 //! In contrast, `permits_simulation` disables safeguards from the outside. This test needs the
 //! feature `planted-bugs`, and `make sim NAME=mutants` runs it.
 
-#![cfg(feature = "planted-bugs")]
 #![expect(
     dead_code,
     reason = "the world can be sabotaged from outside too, which another test does"

@@ -18,13 +18,13 @@ import botocore.credentials
 import pytest
 from botocore.exceptions import ClientError
 
-from support.harness import until
+from support.harness import HEARTH, until
 from support.principals import allow, create_user, deny
 from support.resources import create_table
 
 MB = 1 << 20
 # The limit is one second in a release build. A debug build takes about ten times as long.
-CPU_SECONDS = 1 if os.environ.get("HEARTH_PROFILE") == "release" else 10
+CPU_SECONDS = 1 if HEARTH.parent.name in ("release", "dist") else 10
 
 
 def dense(size):

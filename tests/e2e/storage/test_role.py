@@ -1,5 +1,5 @@
-"""`hearth storage`: a real node behind two gateways, with mutual TLS, restarts and backups. `make test
-SUITE=storage-role` also runs the other tests of this folder against the role."""
+"""`hearth storage`: a real node behind two gateways, with mutual TLS, restarts and backups. The suite
+`postgres` also runs the other tests of this folder against the role."""
 
 import concurrent.futures
 import http.client
@@ -15,7 +15,7 @@ import urllib.request
 import pytest
 from botocore.exceptions import ClientError
 
-from support.harness import collected_if, create, hearth, invoke, run_hearth, until
+from support.harness import create, hearth, invoke, run_hearth, until
 from support.resources import create_table
 from support.storage_role import RoleCluster
 
@@ -28,8 +28,6 @@ def handler(event, context):
         boto3.client("s3").put_object(Bucket="seen", Key=key, Body=b"")
     return "done"
 """
-# These tests run only in `make test SUITE=storage-role`.
-slow = collected_if(os.environ.get("HEARTH_TEST_STORAGE_ROLE"))
 
 
 @pytest.fixture(scope="module")
@@ -154,7 +152,7 @@ def test_only_gateways_use_the_data_and_only_operators_and_controllers_take_back
         plain.getresponse()
 
 
-@slow
+@pytest.mark.slow
 def test_a_node_returns_after_a_rotation_and_rejects_another_region(cluster, tmp_path):
     node, s3 = cluster.storage, clients(cluster)[0]
     s3.create_bucket(Bucket="rotated")
@@ -252,7 +250,7 @@ def test_a_backup_under_writes_has_one_instant_of_each_service(cluster, tmp_path
     cluster.storage.start()
 
 
-@slow
+@pytest.mark.slow
 def test_objects_that_are_deleted_during_a_backup_are_in_it(cluster, tmp_path):
     s3, objects = clients(cluster)[0], cluster.storage.data_dir / "data/objects"
     s3.create_bucket(Bucket="doomed")
@@ -297,7 +295,7 @@ def test_a_restore_rejects_bad_input_and_leaves_nothing(cluster, tmp_path):
     run_hearth("storage", "restore", file, "--data-dir", target)
 
 
-@slow
+@pytest.mark.slow
 def test_requests_succeed_while_certificates_are_renewed_and_expire(tmp_path):
     with RoleCluster(tmp_path, gateways=2, extra=["--certificate-life", "30s"]) as cluster:
         expired, issued = time.monotonic() + 35, set()

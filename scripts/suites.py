@@ -1,0 +1,320 @@
+"""Runs the suites of tests/suites.toml. `make test` calls it through scripts/test, which has checked the machine.
+
+Usage: suites.py [--prepare] NAME...
+
+A name is a suite, a tier, or `list`. The run builds Hearth once, unless HEARTH names an executable, and installs what
+the suites need meanwhile. With --prepare it stops there. The results go to target/test-results/."""
+
+import concurrent.futures
+import dataclasses
+import hashlib
+import json
+import os
+import pathlib
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import tomllib
+from xml.etree import ElementTree
+
+ROOT = pathlib.Path(__file__).resolve().parents[1]
+# The number of suites that run side by side, of those that need not run alone.
+LANES = 2
+# In a tier, a test runner that takes this many times its suite's budget is interrupted, because it hangs.
+DEADLINE_FACTOR = 4
+# The exit status of `unavailable` in scripts/lib.sh.
+UNAVAILABLE = 77
+
+
+@dataclasses.dataclass(frozen=True)
+class Need:
+    requires: list[str] = ()
+    packages: list[str] = ()
+    tools: list[str] = ()
+    setup: str = ""
+    runtimes: list[str] = ()
+    sources: bool = False
+
+
+@dataclasses.dataclass(frozen=True)
+class Suite:
+    name: str
+    about: str
+    minutes: int
+    alone: bool
+    needs: list[Need]
+    run: str
+    tiers: list[str] = ()
+    test_seconds: int = 20
+
+
+@dataclasses.dataclass(frozen=True)
+class Tier:
+    about: str
+    # Cargo's profile for the executable.
+    profile: str = "debug"
+    build_minutes: int = 0
+    # The limit for the build and the budgets of all suites together.
+    minutes: int | None = None
+
+
+@dataclasses.dataclass
+class TestResult:
+    name: str
+    seconds: float
+    budget_seconds: float
+    skip_reason: str | None
+
+
+@dataclasses.dataclass
+class SuiteResult:
+    # "passed", "FAILED" or "not run".
+    status: str
+    seconds: int
+    # The commit of the tests. A tier that resumes may have results of several.
+    commit: str
+
+
+def load(text):
+    """Returns the tiers and the suites of the table, each by name. An unknown key or name is an error."""
+    table = tomllib.loads(text)
+    tiers = {name: Tier(**tier) for name, tier in table["tiers"].items()}
+    needs = {name: Need(**need) for name, need in table["needs"].items()}
+    suites = {}
+    for name, suite in table["suites"].items():
+        suites[name] = Suite(name=name, **suite | {"needs": [needs[need] for need in suite["needs"]]})
+        if name in tiers or not set(suites[name].tiers) <= tiers.keys():
+            raise ValueError(f"the suite {name} has the name of a tier, or is in an unknown one")
+    return tiers, suites
+
+
+def select(names, suites):
+    return [suite for suite in suites.values() if suite.name in names or set(suite.tiers) & set(names)]
+
+
+def schedule(suites):
+    """Returns the suites that run one after the other, and then those that share the machine, the longest first."""
+    shared = sorted((suite for suite in suites if not suite.alone), key=lambda suite: -suite.minutes)
+    return [suite for suite in suites if suite.alone], shared
+
+
+def planned_minutes(suites):
+    """Returns the time that the suites take if each uses its whole budget."""
+    alone, shared = schedule(suites)
+    lanes = [0] * LANES
+    for suite in shared:
+        lanes[lanes.index(min(lanes))] += suite.minutes
+    return sum(suite.minutes for suite in alone) + max(lanes)
+
+
+def needed(suites, field):
+    """Returns the values of a list in the suites' needs, each once."""
+    return list(dict.fromkeys(value for suite in suites for need in suite.needs for value in getattr(need, field)))
+
+
+def tests_in(junit, budget_seconds):
+    """Returns the tests of a JUnit report of pytest or cargo-nextest."""
+    tests = []
+    for case in ElementTree.fromstring(junit).iter("testcase"):
+        # tests/conftest.py gives long tests a budget of their own.
+        own = [float(one.get("value")) for one in case.iterfind("properties/property[@name='budget_seconds']")]
+        # A Rust test prints "SKIPPED: reason" for each part that needs an optional feature of the host.
+        printed = [line.split("SKIPPED: ")[1] for line in "".join(case.itertext()).splitlines() if "SKIPPED: " in line]
+        reasons = [one.get("message") for one in case.iterfind("skipped")] or [one.strip(" *") for one in printed]
+        name, seconds = f"{case.get('classname')}::{case.get('name')}", float(case.get("time", 0))
+        tests.append(TestResult(name, seconds, max([budget_seconds, *own]), "; ".join(reasons) or None))
+    return tests
+
+
+def listing(tiers, suites):
+    lines = []
+    for name, tier in [*tiers.items(), (None, None)]:
+        members = [suite for suite in suites.values() if name in suite.tiers or not (name or suite.tiers)]
+        total = tier and tier.build_minutes + planned_minutes(members)
+        lines.append(f"\nSUITE={name} ({total} minutes): {tier.about}" if tier else "\nIn no tier:")
+        for suite in members:
+            lines.append(f"  {suite.name:17}{suite.minutes:4} min  {'alone' if suite.alone else '':6} {suite.about}")
+    return "\n".join(lines).strip()
+
+
+output_lock = threading.Lock()
+
+
+def shell(commands, label=None, log=os.devnull, **variables):
+    """Runs bash commands and returns their exit status. Their output goes to `log`, and after `label` to the terminal."""
+    script = f"set -euo pipefail\n. scripts/lib.sh\n. scripts/suite-lib.sh\n{commands}"
+    (ROOT / "target/tmp").mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix="test-", dir=ROOT / "target/tmp") as scratch, open(log, "wb") as file:
+        env = os.environ | {"SCRATCH": scratch, "PYTHONUNBUFFERED": "1"} | variables
+        pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        with subprocess.Popen(["bash", "-c", script], cwd=ROOT, env=env, **pipes) as process:
+            # Without a label there is no other output, so an incomplete line, such as pytest's dots, is shown at once.
+            for text in iter(process.stdout.readline if label else process.stdout.read1, b""):
+                file.write(text)
+                with output_lock:
+                    sys.stdout.buffer.write(f"[{label}] ".encode() + text if label else text)
+                    sys.stdout.flush()
+        return process.returncode
+
+
+def missing_requirements(suite):
+    is_present = lambda name: os.environ.get(name[1:]) if name.startswith("$") else shutil.which(name)
+    return [name for name in needed([suite], "requires") if not is_present(name)]
+
+
+def install_commands(suites):
+    """Returns the commands that install what the suites need, apart from what Hearth installs itself."""
+    setups = dict.fromkeys(need.setup for suite in suites for need in suite.needs)
+    tools = [f"scripts/tool {tool} --install" for tool in needed(suites, "tools")]
+    return "\n".join([shlex.join(["scripts/setup", *needed(suites, "packages")]), *tools, *setups])
+
+
+def prepare(suites, profile):
+    """Builds Hearth and installs what the suites need. Sets HEARTH for all later commands."""
+    is_given = bool(os.environ.get("HEARTH"))
+    os.environ["HEARTH"] = os.path.abspath(os.environ.get("HEARTH") or f"target/{profile}/hearth")
+    runtimes = needed(suites, "runtimes")
+
+    # Installations mostly wait for downloads, so they overlap the build. One thread keeps them in order.
+    with concurrent.futures.ThreadPoolExecutor(1) as installer:
+        steps = [installer.submit(shell, install_commands(suites), "setup")]
+        if not is_given and shell(f"build {profile}", "build"):
+            sys.exit("The build failed.")
+        if runtimes:
+            steps.append(installer.submit(shell, shlex.join(["install_runtimes", *runtimes]), "setup"))
+        if any(need.sources for suite in suites for need in suite.needs) and shell("build_tests", "build"):
+            sys.exit("The build failed.")
+    if any(step.result() for step in steps):
+        sys.exit("Something that the tests need could not be installed: see the lines with [setup].")
+
+
+def run_suite(suite, folder, label, has_deadline):
+    """Runs a suite, and stores its result in `folder`."""
+    shutil.rmtree(folder, ignore_errors=True)
+    folder.mkdir(parents=True)
+    start = time.monotonic()
+    commands = suite.run
+    if missing := missing_requirements(suite):
+        commands = shlex.join(["unavailable", f"This suite needs {' and '.join(missing)}."])
+
+    print(f"== {suite.name}: {suite.about} (budget: {suite.minutes} minutes)", flush=True)
+    code = shell(
+        commands,
+        label,
+        folder / "log",
+        RESULTS=str(folder),
+        RUNTIMES_NEEDED=" ".join(needed([suite], "runtimes")),
+        DEADLINE_MINUTES=str(suite.minutes * DEADLINE_FACTOR if has_deadline else 0),
+    )
+
+    status = {0: "passed", UNAVAILABLE: "not run"}.get(code, "FAILED")
+    commit = subprocess.run(["git", "describe", "--always", "--dirty"], capture_output=True, text=True).stdout.strip()
+    result = SuiteResult(status, round(time.monotonic() - start), commit)
+    (folder / "result.json").write_text(json.dumps(dataclasses.asdict(result)))
+
+
+def stored_result(folder):
+    file = folder / "result.json"
+    return SuiteResult(**json.loads(file.read_text())) if file.exists() else SuiteResult("not run", 0, "")
+
+
+def report(suites, folder, heading):
+    """Writes results.md and times.tsv, and returns the text of the first."""
+    rows = ["| suite | result | tests | minutes | budget | commit of the tests |", "|---|---|---|---|---|---|"]
+    times, over_budget, skipped = [], [], []
+    for suite in suites:
+        own = folder / suite.name
+        result = stored_result(own)
+        tests = [test for junit in own.glob("*.xml") for test in tests_in(junit.read_bytes(), suite.test_seconds)]
+        minutes = result.seconds / 60
+        rows.append(
+            f"| {suite.name} | {result.status} | {len(tests) or ''} | {minutes:.1f} | {suite.minutes} | {result.commit} |"
+        )
+
+        if minutes > suite.minutes:
+            over_budget.append(f"the suite {suite.name}: {minutes:.1f} minutes of {suite.minutes}")
+        for test in sorted(tests, key=lambda test: -test.seconds):
+            times.append(f"{test.seconds:.2f}\t{test.budget_seconds:.0f}\t{suite.name}\t{test.name}\n")
+            if test.seconds > test.budget_seconds:
+                over_budget.append(f"{test.name}: {test.seconds:.0f} s of {test.budget_seconds:.0f}")
+        skipped += [f"{test.name}: {test.skip_reason}" for test in tests if test.skip_reason]
+        if (own / "skipped").exists():
+            skipped += [f"{suite.name}: {line}" for line in (own / "skipped").read_text().splitlines()]
+
+    items = lambda lines: [f"- {line}" for line in lines] or ["- nothing"]
+    lines = [heading, "", *rows, "", "Above the time budget:", *items(over_budget), "", "Skipped:", *items(skipped), ""]
+    (folder / "times.tsv").write_text("seconds\tbudget\tsuite\ttest\n" + "".join(times))
+    (folder / "results.md").write_text("\n".join(lines))
+    return "\n".join(lines)
+
+
+def run(suites, name, tier, start):
+    """Runs the suites, and returns whether all passed.
+
+    `tier` is None for suites that were named one by one. `start` is the monotonic time before the build."""
+    with open(os.environ["HEARTH"], "rb") as executable:
+        digest = hashlib.file_digest(executable, "sha256").hexdigest()
+    preparation_minutes = (time.monotonic() - start) / 60
+
+    # The long tiers keep the results of each executable, so that a second run repeats only what has not passed.
+    resumes = tier is not None and tier.profile == "dist"
+    folder = ROOT / "target/test-results" / (f"{name}-{digest[:12]}" if resumes else name)
+    if not resumes:
+        shutil.rmtree(folder, ignore_errors=True)
+    has_passed = lambda suite: stored_result(folder / suite.name).status == "passed"
+
+    alone, shared = schedule([suite for suite in suites if not has_passed(suite)])
+    for suite in alone:
+        run_suite(suite, folder / suite.name, None, tier is not None)
+    pool = concurrent.futures.ThreadPoolExecutor(LANES)
+    try:
+        label = lambda suite: suite.name if len(shared) > 1 else None
+        list(pool.map(lambda suite: run_suite(suite, folder / suite.name, label(suite), tier is not None), shared))
+    finally:
+        pool.shutdown(cancel_futures=True)
+
+    heading = (
+        f"Executable: {os.path.relpath(os.environ['HEARTH'])}, SHA-256 {digest}\n"
+        f"This run took {(time.monotonic() - start) / 60:.1f} minutes, of which {preparation_minutes:.1f} built and installed."
+    )
+    print(f"\n{report(suites, folder, heading)}\nThe logs and the time of each test are in {folder.relative_to(ROOT)}.")
+    return all(map(has_passed, suites))
+
+
+def main(arguments):
+    os.chdir(ROOT)
+    tiers, suites = load((ROOT / "tests/suites.toml").read_text())
+    names = [name for name in arguments if name != "--prepare"] or ["default"]
+    if names == ["list"]:
+        return print(listing(tiers, suites))
+    if unknown := [name for name in names if name not in tiers | suites]:
+        sys.exit(f"Unknown SUITE={unknown[0]}. `make test SUITE=list` shows all suites.")
+    if os.environ.get("PROFILE", "debug") not in ("debug", "release", "dist"):
+        sys.exit("PROFILE must be debug, release or dist.")
+    if (given := os.environ.get("HEARTH")) and not (os.path.isfile(given) and os.access(given, os.X_OK)):
+        sys.exit(f"HEARTH={given} is not an executable file.")
+
+    selected = select(names, suites)
+    # A tier reports a suite that cannot run, and fails at its end. The other suites are still worth their results.
+    for suite in selected:
+        if suite.name in names and (missing := missing_requirements(suite)):
+            sys.exit(f"SUITE={suite.name} needs {' and '.join(missing)}: {suite.about}.")
+
+    name = "+".join(names)
+    tier = tiers.get(name)
+    start = time.monotonic()
+    profile = os.environ.get("PROFILE") or (tier.profile if tier else "debug")
+    prepare([suite for suite in selected if not missing_requirements(suite)], profile)
+    if "--prepare" not in arguments and not run(selected, name, tier, start):
+        sys.exit(1)
+
+
+if __name__ == "__main__":
+    try:
+        main(sys.argv[1:])
+    except KeyboardInterrupt:
+        sys.exit(130)
