@@ -24,12 +24,16 @@ jobs:
       options: --privileged --cgroupns=host --init
       volumes: [/tmp]
     steps:
-      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends ca-certificates git make
+      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends ca-certificates git make zstd
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      # buf, Node.js and cargo-nextest come from conda-forge, for which Debian 12 has no client.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: ./.github/actions/setup
         with:
-          init-shell: none
+          cargo-cache: debug
       - run: .ci/run
+      - uses: actions/upload-artifact@v4
+        if: ${{ !cancelled() }}
+        with:
+          name: test-results
+          path: target/test-results/

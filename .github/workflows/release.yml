@@ -1,4 +1,5 @@
-# A tag vVERSION builds and tests the release on each architecture, and publishes it. A manual run publishes nothing.
+# A tag vVERSION builds the executable on each architecture, tests that file, and publishes it with its packages. A manual run
+# publishes nothing.
 # The arm64 release has no Node.js runtime, because its recipe pins a build for x86-64 (docs/operate/releases.md).
 name: Release
 
@@ -14,32 +15,46 @@ jobs:
   build:
     name: build ${{ matrix.arch }}
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 180
+    timeout-minutes: 300
     strategy:
       matrix:
         include:
-          - {arch: amd64, runner: ubuntu-24.04}
-          - {arch: arm64, runner: ubuntu-24.04-arm}
+          - {arch: amd64, runner: ubuntu-24.04, suite: release}
+          - {arch: arm64, runner: ubuntu-24.04-arm, suite: dist}
     # The same container as in ci.yml. Its glibc is the oldest that the executable is sure to run with.
     container:
       image: debian:12
       options: --privileged --cgroupns=host --init
       volumes: [/tmp]
     steps:
-      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends ca-certificates git make
+      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends ca-certificates git gh make zstd
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      # The files get the time of the commit, and the checkout belongs to a user outside the container.
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: ./.github/actions/setup
+        with:
+          cargo-cache: dist
       - name: The tag must name the version in Cargo.toml
         if: github.ref_type == 'tag'
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
+      - name: Download the last release, for the suite upgrade
+        if: matrix.suite == 'release'
+        run: |
+          last=$(gh release list --exclude-drafts --limit 1)
+          if [ -n "$last" ]; then
+            gh release download --pattern hearth-linux-amd64 --dir target/last
+            chmod +x target/last/hearth-linux-amd64
+            echo "HEARTH_OLD=$PWD/target/last/hearth-linux-amd64" >>"$GITHUB_ENV"
+          fi
+        env:
+          GH_TOKEN: ${{ github.token }}
       - name: Build and test the release
-        run: make test SUITE=dist
+        run: make test SUITE=${{ matrix.suite }} PROFILE=dist LEVEL=9
+      - uses: actions/upload-artifact@v4
+        if: ${{ !cancelled() }}
+        with:
+          name: results-${{ matrix.arch }}
+          path: target/test-results/
       # The suite has signed with a key of its own, so that neither the build nor the tests see this one.
       - name: Sign the offline bundle
         if: github.ref_type == 'tag'
