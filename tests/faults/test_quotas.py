@@ -57,12 +57,14 @@ def test_reserved_zero_stops_a_function_at_once(pair, name):
 
 
 def test_a_changed_limit_counts_within_a_second(pair, name):
-    change_limit_under_load(pair, name, TIMEOUT, within=1.0)
+    lowered, raised = change_limit_under_load(pair, name, TIMEOUT)
+    assert lowered < 1.0 and raised < 1.0
 
 
 def test_a_killed_worker_costs_its_share_until_it_is_back(pair, name):
     # Well before TTL_w, margin and timeout: the new life of the worker has freed the share of the old one.
-    meanwhile = kill_worker_under_load(pair, name, TIMEOUT, within=1.5)
+    took, meanwhile = kill_worker_under_load(pair, name, TIMEOUT)
+    assert took < 1.5
     assert meanwhile >= 1, "no worker alone holds a pool of four"
 
 

@@ -59,7 +59,7 @@ def peak(spans, since=0.0, until_=float("inf")):
     return max((sum(b <= t < e for b, e in spans) for t, _ in spans if since <= t < until_), default=0)
 
 
-def reached(load, n, since, within):
+def reached(load, n, since, within=60):
     """When so many were in flight for the first time after `since`, in seconds after it."""
 
     def found():
@@ -82,54 +82,64 @@ def reserve(client, name, n):
     return now()
 
 
-def change_limit_under_load(cluster, name, timeout, within):
-    """Lowers reserved concurrency from 8 to 2 and raises it again. Each change must apply `within` seconds."""
+def holds(load, n, since):
+    """Waits until 20 invocations in a row, all started after `since`, have found at most `n` in flight."""
+
+    def is_held():
+        spans = load.all_spans()
+        starts = sorted(begin for begin, _ in spans if begin >= since)
+        return len(starts) >= 20 and peak(spans, starts[-20]) <= n
+
+    until(is_held, f"at most {n} in flight", every=0.2)
+    return now()
+
+
+def change_limit_under_load(cluster, name, timeout):
+    """Lowers reserved concurrency from 8 to 2 and raises it again. Returns the seconds until each change applied."""
     client = timed(cluster, name, 2, timeout)
     with Load(cluster, name, 12) as load:
-        reached(load, 2, now(), 30)
+        reached(load, 2, now())
         # Sandboxes for all exist, so that what is measured is the limit and not the starts.
         first_raise = now()
         reserve(client, name, 8)
-        reached(load, 8, now(), 30)
+        reached(load, 8, now())
         down = reserve(client, name, 2)
-        until(lambda: load.all_spans()[-1][0] > down + within + 3, "invocations")
-        reached(load, 2, down + within, 30)
+        applied = holds(load, 2, down)
+        until(lambda: load.all_spans()[-1][0] > applied + 3, "invocations")
+        reached(load, 2, applied)
         # The new limit may apply before the response to the change arrives.
         second_raise = now()
         up = reserve(client, name, 8)
-        took = reached(load, 8, up, 10)
+        raised = reached(load, 8, up)
     spans = load.all_spans()
     late = [t for t, _ in spans if down <= t < second_raise and sum(b <= t < e for b, e in spans) > 2]
-    print(
-        f"8 in flight {took * 1000:.0f} ms after the limit was raised; last start above 2: "
-        f"{(max(late, default=down) - down) * 1000:.0f} ms after it was lowered"
-    )
-    assert took < within
+    lowered = max(late, default=down) - down
+    print(f"the lower limit applied after {lowered * 1000:.0f} ms, and the higher one after {raised * 1000:.0f} ms")
     assert peak(spans, 0, first_raise) == 2
-    assert peak(spans, down + within, second_raise) == 2
+    assert peak(spans, applied, second_raise) == 2
     assert peak(spans) <= 8
     assert CONCURRENCY in {reason for _, reason in load.throttles}
     assert {reason for _, reason in load.throttles} <= {CONCURRENCY, RATE}
     assert not load.errors, load.errors[:3]
+    return lowered, raised
 
 
-def kill_worker_under_load(cluster, name, timeout, within):
+def kill_worker_under_load(cluster, name, timeout):
     """Kills a worker while a function uses its reserved concurrency of 4. The limit must hold throughout, and be
-    reached again `within` seconds after the restart. Returns the most in flight while the worker was down."""
+    reached again after the restart. Returns the seconds that this took, and the most in flight while the worker was down."""
     timed(cluster, name, 4, timeout)
     worker = cluster.nodes("worker")[0]
     with Load(cluster, name, 12) as load:
-        reached(load, 4, now(), 30)
+        reached(load, 4, now())
         killed = now()
         cluster.kill(worker)
         cluster.wait_restarted(worker)
         back = now()
-        took = reached(load, 4, back, within + 5)
+        took = reached(load, 4, back)
     spans = load.all_spans()
     meanwhile = peak(spans, killed + 0.3, max(back, killed + 1.0))
     print(
         f"back after {back - killed:.2f} s, all four again {took * 1000:.0f} ms later; most in flight meanwhile: {meanwhile}"
     )
-    assert took < within
     assert peak(spans) <= 4
-    return meanwhile
+    return took, meanwhile

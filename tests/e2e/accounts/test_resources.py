@@ -2,7 +2,6 @@
 
 import contextlib
 import socket
-import time
 import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
 
@@ -17,7 +16,7 @@ from support.harness import Cluster, create, invoke, until
 from support.metrics import metric
 
 CONNECTIONS, REQUESTS = 64, 48
-# The timeouts are long, so that they free nothing during a test.
+# The timeouts are longer than a client waits, so a request that needed them to free something would fail.
 OPTIONS = f"""
 [gateway]
 max_connections = {CONNECTIONS}
@@ -164,11 +163,9 @@ def test_an_exhausted_resource_is_still_available_to_another_account(cluster, re
     with contextlib.ExitStack() as held:
         for _ in range(count):
             held.enter_context(hold())
-        until(lambda: metric(gateway, name) >= before + 4, "red reaches the limit", timeout=10)
-        start = time.monotonic()
+        until(lambda: metric(gateway, name) >= before + 4, "red reaches the limit")
         work(blue)
-        assert time.monotonic() - start < 30, "blue waited for a timeout of red's connections"
-    until(lambda: work(red), "red recovers", timeout=20)
+    until(lambda: work(red), "red recovers")
 
 
 def test_rsa_keys_are_generated_in_turns(red, blue):

@@ -271,11 +271,9 @@ def test_a_full_disk_rejects_code_and_corrupts_nothing(tmp_path):
 
 
 def test_idle_sandboxes_give_way_when_the_memory_is_full(tmp_path):
-    with Cluster(tmp_path, extra=["--memory-mib", "512"]) as cluster:
+    # An invocation that waited for memory would wait longer than its client does.
+    with Cluster(tmp_path, extra=["--memory-mib", "512"], options='[gateway]\nqueue_timeout = "5m"\n') as cluster:
         client = cluster.client()
         for n in range(9):
             create(client, f"f{n}", {"app.py": APP.format(tag=n)})
-            begin = time.monotonic()
             assert invoke(client, f"f{n}", 1)[1] == [str(n), 1]
-            # Without memory it would wait for 30 s.
-            assert time.monotonic() - begin < 25, f"function {n} waited for memory"

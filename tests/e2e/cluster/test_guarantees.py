@@ -1,14 +1,14 @@
 """Short forms of the failover, quota and rolling-restart tests in tests/faults, on one cluster.
 
-The scenarios are the same: no request fails, no write is lost and no limit is exceeded. Only the time limits are wider,
-because other tests run beside these. The long forms check the exact times on an idle machine."""
+The scenarios are the same: no request fails, no write is lost and no limit is exceeded. Other tests run beside these,
+so only the long forms check how long each step takes, on an idle machine."""
 
 import pytest
 
 from support import failover, quotas, rolling
 from support.harness import Cluster, until
 
-FUNCTION_TIMEOUT = 30
+FUNCTION_TIMEOUT = 300
 
 
 @pytest.fixture(scope="module")
@@ -26,12 +26,13 @@ def healthy(seven_nodes):
 
 
 def test_reserved_concurrency_holds_across_nodes_and_follows_changes(healthy, name):
-    quotas.change_limit_under_load(healthy, name, FUNCTION_TIMEOUT, within=4)
+    quotas.change_limit_under_load(healthy, name, FUNCTION_TIMEOUT)
 
 
 def test_a_restarted_worker_frees_its_share_of_reserved_concurrency(healthy, name):
-    # If the share had to expire instead, that would take the worker's lease plus the function's timeout.
-    quotas.kill_worker_under_load(healthy, name, FUNCTION_TIMEOUT, within=15)
+    # If the share had to expire instead, that would take the worker's lease plus the function's timeout, which is
+    # longer than the test waits.
+    quotas.kill_worker_under_load(healthy, name, FUNCTION_TIMEOUT)
 
 
 def test_a_rolling_restart_fails_no_request(healthy):
@@ -40,6 +41,5 @@ def test_a_rolling_restart_fails_no_request(healthy):
 
 @pytest.mark.parametrize("fault", ["killed", "stopped"])
 def test_a_lost_leader_delays_a_write_and_does_not_fail_it(healthy, fault):
-    seconds, errors = failover.lose_leader(healthy, fault)
+    _, errors = failover.lose_leader(healthy, fault)
     assert not errors
-    assert seconds < 6

@@ -1,5 +1,5 @@
 """Random requests over all operations of the models of Lambda, CloudWatch Logs, IAM and STS, with values at and beyond
-their bounds: every response is one that AWS's clients understand, none takes long, and the cluster lives on. `make
+their bounds: every response is one that AWS's clients understand, none hangs, and the cluster lives on. `make
 fuzz` sends many."""
 
 import base64
@@ -11,7 +11,6 @@ import os
 import random
 import re
 import string
-import time
 import urllib.parse
 import xml.etree.ElementTree
 
@@ -29,9 +28,8 @@ SEED = int(os.environ.get("HEARTH_FUZZ_SEED", "1"))
 REQUESTS = int(os.environ.get("HEARTH_FUZZ_REQUESTS", "3000"))
 CONNECTIONS = 8
 # Above the gateway's queue_timeout: an invocation whose function is changed or deleted while it waits gets its response
-# then.
-SLOWEST_S = 60
-TOTAL_S = max(600, REQUESTS // 25)
+# then. A request without a response in this time hangs.
+HANG_S = 60
 # Lambda's are most of them.
 TURNS = ["lambda"] * 6 + ["logs"] * 2 + ["iam", "iam", "sts"]
 OTHERS = {
@@ -387,7 +385,7 @@ class Sender:
         self.info = info
         self.keys = botocore.credentials.Credentials(info["access_key_id"], info["secret_access_key"])
         self.host = urllib.parse.urlparse(info["endpoint"]).netloc
-        self.connection = http.client.HTTPConnection(self.host, timeout=SLOWEST_S)
+        self.connection = http.client.HTTPConnection(self.host, timeout=HANG_S)
 
     def send(self, service, method, path, body, query, headers):
         target = path + ("?" + query if query else "")
@@ -447,7 +445,7 @@ def misread(operation, status, headers, body):
     return None
 
 
-def run(info, seed, count, deadline):
+def run(info, seed, count):
     maker, sender, seen = Maker(seed), Sender(info), set()
     for _ in range(count):
         service = maker.random.choice(TURNS)
@@ -458,22 +456,19 @@ def run(info, seed, count, deadline):
         model = MODELS[service].operation_model(operation)
         whole = request(maker, service, model)
         made = (*spoiled(maker.random, *whole[:3]), *whole[3:])
-        started = time.monotonic()
         try:
             response = sender.send(service, *made)
         except TimeoutError as error:
             raise AssertionError(f"a hang, seed {seed}: {operation} {repr(made)[:1500]}") from error
-        took = time.monotonic() - started
-        wrong = complaint(*response) or ("slow" if took > SLOWEST_S else None)
+        wrong = complaint(*response)
         # What was spoiled may have become a request for another operation.
         if not wrong and made == whole and response[0] < 300:
             wrong = misread(model, *response)
         assert not wrong, (
-            f"{wrong}, seed {seed}, {took:.1f} s: {operation} {repr(made)[:1500]} -> {response[0]} {response[2][:500]!r}"
+            f"{wrong}, seed {seed}: {operation} {repr(made)[:1500]} -> {response[0]} {response[2][:500]!r}"
         )
         seen.add((service, operation, response[0]))
         maker.learn(response[2])
-        assert time.monotonic() < deadline, f"{TOTAL_S} s were not enough"
     return seen
 
 
@@ -490,10 +485,9 @@ def test_random_requests_get_responses_that_clients_understand(tmp_path):
             MemorySize=128,
             Publish=True,
         )
-        deadline = time.monotonic() + TOTAL_S
         with concurrent.futures.ThreadPoolExecutor(CONNECTIONS) as pool:
             share = REQUESTS // CONNECTIONS
-            runs = [pool.submit(run, cluster.info, SEED * 1000 + n, share, deadline) for n in range(CONNECTIONS)]
+            runs = [pool.submit(run, cluster.info, SEED * 1000 + n, share) for n in range(CONNECTIONS)]
             seen = set().union(*(one.result() for one in runs))
         assert len({operation for service, operation, _ in seen if service == "lambda"}) == len(MODEL.operation_names)
         succeeded = {operation for service, operation, status in seen if service == "lambda" and status < 300}

@@ -3,7 +3,6 @@
 import concurrent.futures
 import contextlib
 import os
-import time
 
 import botocore.exceptions
 import pytest
@@ -167,7 +166,9 @@ def two(tmp_path_factory):
         "--worker-label",
         "102:instance-type=big",
     ]
-    with Cluster(tmp_path_factory.mktemp("labels"), workers=2, extra=labels) as cluster:
+    # An invocation that waited for a worker that never comes would wait longer than its client does.
+    options = '[gateway]\nqueue_timeout = "5m"\n'
+    with Cluster(tmp_path_factory.mktemp("labels"), workers=2, extra=labels, options=options) as cluster:
         client = cluster.client()
         provide(client, "gpu", PropagateTags=tags(gpu="yes"))
         provide(client, "big", InstanceRequirements={"AllowedInstanceTypes": ["bi*"]})
@@ -340,17 +341,15 @@ def test_without_a_worker_it_says_so(two):
     client.update_capacity_provider(CapacityProviderName="moving", PropagateTags=tags(zone="moon"))
 
     def refusal():
-        began = time.monotonic()
         try:
             invoke(client, "left-alone")
         except botocore.exceptions.ClientError as error:
-            return error.response, time.monotonic() - began
+            return error.response
         return None
 
-    response, seconds = until(refusal, "refused")
+    response = until(refusal, "refused")
     assert response["Error"]["Code"] == "ServiceUnavailableException"
     assert arn("moving") in response["Error"]["Message"] and "zone=moon" in response["Error"]["Message"]
-    assert seconds < 20, "a refusal, and no wait (30 s) for a worker that may never come"
     client.update_capacity_provider(CapacityProviderName="moving", PropagateTags=tags(gpu="yes"))
     until(lambda: answers(client, "left-alone"), "an answer from another worker")
     served(client, "left-alone", 2)

@@ -17,7 +17,7 @@ import botocore.awsrequest
 import botocore.credentials
 import pytest
 
-from support.harness import Cluster, create, until
+from support.harness import Cluster, create, release, until
 from support.layers import account
 from support.urls import ask
 
@@ -44,6 +44,7 @@ def handler(event, context):
 """
 
 STREAM = """
+import { existsSync, writeFileSync } from "node:fs";
 const pause = (ms) => new Promise((go) => setTimeout(go, ms));
 export const handler = awslambda.streamifyResponse(async (event, stream, context) => {
   const asked = JSON.parse(event.body ?? "{}");
@@ -51,7 +52,11 @@ export const handler = awslambda.streamifyResponse(async (event, stream, context
   else if (asked.type) stream.setContentType(asked.type);
   if (asked.raw) stream.write(Buffer.from(asked.raw, "base64"));
   if (asked.failsFirst) throw new RangeError("no way");
-  for (let i = 0; i < (asked.parts ?? 0); i++) { stream.write(`part ${i};`); await pause(asked.pause ?? 1); }
+  for (let i = 0; i < (asked.parts ?? 0); i++) {
+    if (asked.hold) writeFileSync(`/tmp/${asked.hold}`, "");
+    stream.write(`part ${i};`);
+    do await pause(asked.pause ?? 1); while (asked.hold && existsSync(`/tmp/${asked.hold}`));
+  }
   const block = Buffer.alloc(65536, 7);
   for (let i = 0; i < (asked.blocks ?? 0); i++) {
     if (!stream.write(block)) await new Promise((go) => stream.once("drain", go));
@@ -552,15 +557,15 @@ def test_without_a_head_the_type_is_the_functions(streaming):
     )
 
 
-def test_parts_come_as_they_are_produced(streaming):
-    connection, response = streamed(streaming, {"head": {"statusCode": 200}, "parts": 4, "pause": 1000}, read=False)
-    times, got = [], b""
-    while part := response.read1(65536):
-        got += part
-        times.append(time.monotonic())
+def test_parts_come_as_they_are_produced(streaming, name):
+    """After each part, the function waits until the test has received it."""
+    asked = {"head": {"statusCode": 200}, "parts": 4, "pause": 10, "hold": name}
+    connection, response = streamed(streaming, asked, read=False)
+    for n in range(4):
+        assert response.read(7) == b"part %d;" % n
+        assert release(name)
+    assert response.read() == b""
     connection.close()
-    # They are produced within 3 s. The first may be read late, the last not early.
-    assert got == b"part 0;part 1;part 2;part 3;" and times[-1] - times[0] > 0.8, times
 
 
 def test_a_reader_that_waits_loses_nothing_and_holds_nobody_else_up(streaming):

@@ -164,7 +164,7 @@ def test_connections_to_a_silent_gateway_are_closed(small, name):
     [silent] = [node for node in small.nodes("gateway") if not small.info["endpoint"].endswith(node["addr"])]
     os.kill(silent["pid"], signal.SIGSTOP)
     try:
-        until(lambda: holder("closed()") == 4, "half of the connections close", timeout=20, every=1)
+        until(lambda: holder("closed()") == 4, "half of the connections close", every=1)
         assert holder("hold(4), closed()") == [4, 4]
     finally:
         os.kill(silent["pid"], signal.SIGCONT)

@@ -9,18 +9,22 @@ import time
 import botocore.exceptions
 import pytest
 
-from support.harness import ROOT, create, processes, until
+from support.harness import ROOT, create, processes, release, until
 
 RUNTIME = {"runtime": "nodejs22.x", "handler": "index.handler", "MemorySize": 256}
 
-# Waits between parts until it is told to go on by nothing but time, so that parts are seen apart.
+# With `hold`, it waits after each part until the test releases it.
 APP = """
-import { writeFileSync } from "node:fs";
+import { existsSync, writeFileSync } from "node:fs";
 export const handler = awslambda.streamifyResponse(async (event, stream, context) => {
   const pause = (ms) => new Promise((go) => setTimeout(go, ms));
   console.log("streaming", event.what);
   if (event.what === "parts") {
-    for (let i = 0; i < event.count; i++) { stream.write(`part ${i};`); await pause(event.pause); }
+    for (let i = 0; i < event.count; i++) {
+      if (event.hold) writeFileSync(`/tmp/${event.hold}`, "");
+      stream.write(`part ${i};`);
+      do await pause(event.pause); while (event.hold && existsSync(`/tmp/${event.hold}`));
+    }
   } else if (event.what === "many") {
     const block = Buffer.alloc(65536, 7);
     for (let i = 0; i < event.blocks; i++) {
@@ -71,21 +75,15 @@ def collect(events):
     return b"".join(parts), times, end
 
 
-def test_parts_come_as_they_are_produced(streaming):
-    answers = []
-
-    def apart():
-        # Where somebody on the way gets no CPU for a while, parts arrive together.
-        answers.append(collect(stream(streaming, {"what": "parts", "count": 4, "pause": 300}, LogType="Tail")))
-        times = answers[-1][1]
-        return len(times) == 4 and times[-1] - times[0] > 0.8
-
-    until(apart, "parts come one after the other")
-    for got, _, end in answers:
-        assert got == b"part 0;part 1;part 2;part 3;"
-        assert list(end) == ["LogResult"]
-        log = base64.b64decode(end["LogResult"]).decode()
-        assert "streaming parts" in log and "REPORT RequestId" in log
+def test_parts_come_as_they_are_produced(streaming, name):
+    events = iter(stream(streaming, {"what": "parts", "count": 4, "pause": 10, "hold": name}, LogType="Tail"))
+    for n in range(4):
+        assert next(events)["PayloadChunk"]["Payload"] == b"part %d;" % n
+        assert release(name)
+    rest, _, end = collect(events)
+    assert (rest, list(end)) == (b"", ["LogResult"])
+    log = base64.b64decode(end["LogResult"]).decode()
+    assert "streaming parts" in log and "REPORT RequestId" in log
 
 
 def test_a_large_response_passes_whole_and_others_are_served_meanwhile(streaming):
@@ -159,15 +157,12 @@ def test_the_client_for_rust_streams(streaming, name):
         assert json.loads(head)["statusCode"] == 200
         return body, times, end
 
-    def apart():
-        body, times, end = answer(parts=4, pause=300)
-        assert (body, end) == (b"part 0;part 1;part 2;part 3;", {})
-        return times[-1] - times[0] > 0.8
-
-    until(apart, "parts come one after the other")
+    body, _, end = answer(parts=4, pause=1)
+    assert (body, end) == (b"part 0;part 1;part 2;part 3;", {})
     # It announces trailers for an error of the stream, and writes them as one more part.
     body, _, end = answer(parts=1, pause=1, end="error")
     assert body.startswith(b"part 0;Lambda-Runtime-Function-Error-Type: Runtime.StreamError\r\n") and end == {}
+    # The part arrives although the function never completes its response.
     body, _, end = answer(parts=1, pause=2000, end="exit")
     assert (body, end["ErrorCode"]) == (b"part 0;", "Unhandled")
     assert json.loads(end["ErrorDetails"])["errorType"] == "Runtime.ExitError"

@@ -17,7 +17,7 @@ import botocore.exceptions
 import pytest
 
 from support.errors import refused
-from support.harness import ROOT, Cluster, create, invoke, permit_service, until
+from support.harness import ROOT, Cluster, create, invoke, permit_service, release, until
 from support.principals import as_somebody
 
 APP = """
@@ -43,12 +43,14 @@ def handler(event, context):
 """
 
 CUSTOM = """#!/bin/sh
-# Prints from a loop that a flag ends, so that it can be followed while it runs.
+# Prints, and responds only when the test has released it.
 API="http://$AWS_LAMBDA_RUNTIME_API/2018-06-01/runtime/invocation"
 while true; do
     curl -sS -o /tmp/event -D /tmp/head "$API/next"
     ID=$(tr -d '\\r' < /tmp/head | sed -n 's/^[Ll]ambda-[Rr]untime-[Aa]ws-[Rr]equest-[Ii]d: //p')
-    N=0; while [ $N -lt 20 ]; do echo "step $N"; N=$((N+1)); sleep 0.3; done
+    : > "/tmp/$AWS_LAMBDA_FUNCTION_NAME"
+    N=0; while [ $N -lt 20 ]; do echo "step $N"; N=$((N+1)); sleep 0.1; done
+    while [ -e "/tmp/$AWS_LAMBDA_FUNCTION_NAME" ]; do sleep 0.1; done
     curl -sS -o /dev/null -d '"done"' "$API/$ID/response"
 done
 """
@@ -418,7 +420,7 @@ def test_the_cli_filters(cluster, printed):
 
 
 def test_live_tail_shows_what_a_running_function_prints(cluster, client, logs, name):
-    create(client, name, {"bootstrap": CUSTOM}, runtime="provided.al2023", handler="x", Timeout=30)
+    create(client, name, {"bootstrap": CUSTOM}, runtime="provided.al2023", handler="x", Timeout=50)
     group = f"arn:aws:logs:{cluster.info['region']}:{client.get_function_configuration(FunctionName=name)['FunctionArn'].split(':')[4]}:log-group:/aws/lambda/{name}"
     logs.create_log_group(logGroupName=f"/aws/lambda/{name}")
     stream = logs.start_live_tail(logGroupIdentifiers=[group], logEventFilterPattern="step")["responseStream"]
@@ -427,18 +429,17 @@ def test_live_tail_shows_what_a_running_function_prints(cluster, client, logs, n
     assert started["logGroupIdentifiers"] == [group] and started["sessionId"]
     invoking = threading.Thread(target=invoke, args=(cluster.client(), name, {}))
     invoking.start()
-    seen, was_running, deadline = [], False, time.monotonic() + 90
+    seen = []
     for event in events:
         # An update comes every second, also without a line.
-        assert time.monotonic() < deadline, seen
-        update = event["sessionUpdate"]
-        seen += [one["message"] for one in update["sessionResults"]]
-        was_running |= bool(seen) and invoking.is_alive()
+        assert invoking.is_alive(), seen
+        seen += [one["message"] for one in event["sessionUpdate"]["sessionResults"]]
         if len(seen) >= 20:
             break
     stream.close()
+    assert release(name)
     invoking.join()
-    assert seen == [f"step {n}\n" for n in range(20)] and was_running
+    assert seen == [f"step {n}\n" for n in range(20)]
 
 
 def test_live_tail_wants_a_group_that_is_there(cluster, logs):

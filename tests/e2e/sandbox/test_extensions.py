@@ -1,18 +1,17 @@
 """Extensions and telemetry: real processes in real sandboxes, published as layers."""
 
-import functools
 import json
 import re
 import time
 
 import pytest
 
-from support.harness import Cluster, create, invoke, invoke_ok, until, zipped
+from support.harness import Cluster, create, invoke, invoke_ok, is_frozen, processes, release, until, zipped
 from support.metrics import lambda_sum
 
-# What functions print, and short lives for those that do nothing.
+# The log has what functions print.
 LOG = ["--log", "info,hearth::function=debug"]
-OPTIONS = '[worker]\nidle_timeout = "1s"\n[worker.oci.runc]\nprogram = "/usr/sbin/runc"\n'
+OPTIONS = '[worker.oci.runc]\nprogram = "/usr/sbin/runc"\n'
 
 APP = """
 import json, os, socket, time, urllib.request
@@ -152,12 +151,15 @@ while True:
         if MODE in ("telemetry", "tcp"):
             time.sleep({"telemetry": 0.3, "tcp": 0.8}[MODE])
         if MODE == "deaf":
-            while True:
-                time.sleep(0.1)
-                print("EXT " + json.dumps({"by": NAME, "alive": time.time() * 1000}), flush=True)
+            time.sleep(600)
         sys.exit(0)
-    if MODE.startswith("post"):
-        time.sleep(float(MODE[5:] or 0.7))
+    if MODE == "post":
+        time.sleep(0.7)
+        said(done=event["requestId"])
+    if MODE == "hold":
+        open("/tmp/" + event["requestId"], "w").close()
+        while os.path.exists("/tmp/" + event["requestId"]):
+            time.sleep(0.02)
         said(done=event["requestId"])
     if MODE == "never":
         time.sleep(60)
@@ -209,51 +211,35 @@ def cluster(tmp_path_factory):
         yield cluster
 
 
-class Disturbed(AssertionError):
-    """What a sandbox has a second or two for did not happen in them: it is broken, or others had the CPU."""
-
-
-def again_if_disturbed(test):
-    """Makes another try, with another function, after a `Disturbed` and after no other failure. What is broken is so in
-    every try."""
-
-    @functools.wraps(test)
-    def tried(*, name, **fixtures):
-        for n in range(3):
-            try:
-                return test(name=f"{name}-{n}", **fixtures)
-            except Disturbed as error:
-                print(f"try {n}: {error}")
-        return test(name=f"{name}-last", **fixtures)
-
-    return tried
-
-
-def in_time(is_so, *what):
-    if not is_so:
-        raise Disturbed(*what)
-
-
-def until_end(condition, what):
-    """As `until`, for what is told while a sandbox ends."""
-    try:
-        return until(condition, what)
-    except AssertionError as error:
-        raise Disturbed(str(error)) from error
-
-
 def deploy(client, name, mode="", extensions=("one",), timeout=10, app=APP, **members):
     files = {f"extensions/{one}": EXTENSION for one in extensions}
     layer = client.publish_layer_version(LayerName=name, Content={"ZipFile": zipped(files)})
     create(
         client,
         name,
-        {"app.py": app},
+        {"app.py": app, name: ""},
         Layers=[layer["LayerVersionArn"]],
         Timeout=timeout,
         Environment={"Variables": {"MODE": mode}},
         **members,
     )
+
+
+def sandbox_processes(name):
+    """The processes of a function whose package has a file with its name."""
+    return processes(name, "var/task")
+
+
+def wait_until_idle(name):
+    """Waits until the sandbox is frozen. An invocation before that may get a second sandbox."""
+    until(lambda: (pids := sandbox_processes(name)) and all(map(is_frozen, pids)), "the sandbox is idle")
+
+
+def retire(client, name):
+    """Deletes the function, so that its sandboxes shut down. Returns a time before that, in milliseconds."""
+    before = time.time() * 1000
+    client.delete_function(FunctionName=name)
+    return before
 
 
 def lines(cluster, name):
@@ -270,7 +256,7 @@ def printed(cluster, name, kind="EXT"):
 
 
 def end_of(cluster, name, key):
-    until_end(lambda: [one for one in printed(cluster, name) if key(one)], f"the end of {name}")
+    until(lambda: [one for one in printed(cluster, name) if key(one)], f"the end of {name}")
     return [one for one in printed(cluster, name) if key(one)][0]
 
 
@@ -278,13 +264,13 @@ def is_shutdown(one):
     return one.get("event", {}).get("eventType") == "SHUTDOWN"
 
 
-@again_if_disturbed
 def test_an_extension_sees_every_invocation_and_the_end(cluster, client, name):
     deploy(client, name)
     before = time.time() * 1000
     _, first = invoke(client, name, {"noted": True})
+    wait_until_idle(name)
     _, second = invoke(client, name, {"noted": True})
-    in_time(first["said"][0] == second["said"][0], "the second came when the first sandbox was gone, or not idle yet")
+    assert first["said"][0] == second["said"][0]
     registered, invoked = second["said"][0], second["said"][1:]
     assert registered["registered"] == 200
     assert registered["facts"] == {
@@ -306,26 +292,21 @@ def test_an_extension_sees_every_invocation_and_the_end(cluster, client, name):
         assert before + 9_000 < event["deadlineMs"] < time.time() * 1000 + 10_500
         assert event["tracing"]["type"] == "X-Amzn-Trace-Id" and event["tracing"]["value"].startswith("Root=1-")
     assert second["name"] == "127.0.0.1", "sandbox.localdomain"
-    # It is idle for its second.
+    retired = retire(client, name)
     end = end_of(cluster, name, is_shutdown)
     assert end["event"]["shutdownReason"] == "spindown"
-    assert end["event"]["deadlineMs"] - end["at"] <= 2_000
-    in_time(1_000 < end["event"]["deadlineMs"] - end["at"], end)
+    assert retired - 1 <= end["event"]["deadlineMs"] - 2_000 <= end["at"]
     said = lines(cluster, name)
     assert "EXTENSION\tName: one\tState: Ready\tEvents: [INVOKE, SHUTDOWN]" in said
 
 
 def test_only_the_next_invocation_waits_for_extensions(cluster, client, name):
-    deploy(client, name, "post")
-    invoke(client, name)
-    began = time.monotonic()
-    response, first = invoke(client, name)
-    took = time.monotonic() - began
-    # The extension works for 0.7 s after the first one: the second found it at that, in the same sandbox or in another.
-    answered = time.monotonic()
-    _, second = invoke(client, name, LogType="Tail")
-    # Less than the function's timeout, which is what it takes when one waits in vain.
-    assert took < 9 and time.monotonic() - answered < 9
+    # An invocation that waited in vain until this timeout would respond after the client has given up.
+    deploy(client, name, "post", timeout=300)
+    invoke_ok(client, name)
+    # The extension works for 0.7 s after each one. The next one waits for that, or gets another sandbox.
+    first = invoke_ok(client, name)
+    invoke_ok(client, name, LogType="Tail")
     tail = invoke(client, name, LogType="Tail")[0]["Log"]
     report = [line for line in tail.splitlines() if line.startswith("REPORT ")]
     assert len(report) == 1 and float(re.search(r"Duration: ([0-9.]+) ms", report[0]).group(1)) > 700
@@ -336,24 +317,15 @@ def test_only_the_next_invocation_waits_for_extensions(cluster, client, name):
 
 
 def test_a_response_comes_before_post_processing_ends(cluster, client, name):
-    # Long enough for a client that gets its response late.
-    deploy(client, name, "post 4", timeout=20)
-    invoke(client, name)
-    until(lambda: [one for one in printed(cluster, name) if "done" in one], "first post-processing")
-    time_before = time.time() * 1000
-    _, response = invoke(client, name)
-    answered = time.time() * 1000
-    until(
-        lambda: [one for one in printed(cluster, name) if one.get("done") == response["id"]], "second post-processing"
-    )
-    done = [one for one in printed(cluster, name) if one.get("done") == response["id"]][0]
-    invoked = [one for one in printed(cluster, name) if one.get("event", {}).get("requestId") == response["id"]][0]
-    assert done["at"] - invoked["at"] >= 3_990 and answered < done["at"], (time_before, answered, done)
+    deploy(client, name, "hold", timeout=300)
+    response = invoke_ok(client, name)
+    until(lambda: release(response["id"]), "the extension is still at work")
+    end_of(cluster, name, lambda one: one.get("done") == response["id"])
 
 
 def test_an_environment_counts_until_its_extensions_are_done(cluster, client, name):
     """With a reserved concurrency of one, extensions at work after the response keep the next invocation out."""
-    deploy(client, name, "post 6", timeout=20)
+    deploy(client, name, "hold", timeout=300)
     client.put_function_concurrency(FunctionName=name, ReservedConcurrentExecutions=1)
 
     def when_there_is_a_permit():
@@ -364,13 +336,11 @@ def test_an_environment_counts_until_its_extensions_are_done(cluster, client, na
             return None
 
     for _ in range(2):
-        _, response = until(when_there_is_a_permit, "a permit", timeout=30)
-        answered = time.time() * 1000
+        _, response = until(when_there_is_a_permit, "a permit")
         with pytest.raises(client.exceptions.TooManyRequestsException) as refused:
             client.invoke(FunctionName=name)
         assert refused.value.response["Reason"] == "ReservedFunctionConcurrentInvocationLimitExceeded"
-        done = end_of(cluster, name, lambda one: one.get("done") == response["id"])
-        assert done["at"] - answered > 1_000, "the answer does not wait"
+        until(lambda: release(response["id"]), "the extension is still at work")
         until(lambda: any(f"REPORT RequestId: {response['id']}" in line for line in lines(cluster, name)), "the end")
     # A sandbox that was created for an invocation to come has none at the same time.
     steps = [
@@ -429,7 +399,6 @@ def test_an_extension_that_fails_fails_the_invocation(cluster, client, name, mod
     assert document["errorMessage"].endswith(text)
 
 
-@again_if_disturbed
 def test_one_of_several_that_crashes_lets_the_others_know(cluster, client, name):
     deploy(client, name, extensions=("one", "two"))
     response, document = invoke(client, name, {"exit": 5})
@@ -442,16 +411,14 @@ def test_one_of_several_that_crashes_lets_the_others_know(cluster, client, name)
         assert end["event"]["shutdownReason"] == "failure"
 
 
-@again_if_disturbed
-def test_extensions_get_the_timeout_and_are_killed_in_time(cluster, client, name):
+def test_extensions_get_the_timeout_and_are_killed_after_their_deadline(cluster, client, name):
     deploy(client, name, "deaf", timeout=1)
     response, document = invoke(client, name, {"sleep": 30})
     assert document["errorMessage"].endswith("Task timed out after 1.00 seconds")
     end = end_of(cluster, name, is_shutdown)
     assert end["event"]["shutdownReason"] == "timeout"
-    until(lambda: time.time() * 1000 > end["event"]["deadlineMs"] + 1_000, "the deadline is over")
-    alive = [one["alive"] for one in printed(cluster, name) if "alive" in one]
-    in_time(alive and end["event"]["deadlineMs"] - 700 < max(alive) < end["event"]["deadlineMs"] + 400, end, alive[-1:])
+    until(lambda: not sandbox_processes(name), "the extension is killed")
+    assert time.time() * 1000 >= end["event"]["deadlineMs"]
 
 
 def test_an_extension_that_never_comes_back_times_out_after_the_response(cluster, client, name):
@@ -470,15 +437,17 @@ def test_init_waits_for_extensions_and_its_duration_has_them(cluster, client, na
     assert float(re.search(r"Init Duration: ([0-9.]+) ms", tail).group(1)) > 500
 
 
-@again_if_disturbed
 def test_telemetry_comes_as_aws_sends_it(cluster, client, name):
     deploy(client, name, "telemetry")
+    arn = client.get_function_configuration(FunctionName=name)["RuntimeVersionConfig"]["RuntimeVersionArn"]
     first = invoke(client, name, {"print": "hello there"})[1]
     until(lambda: any(e["type"] == "platform.runtimeDone" for e in printed(cluster, name, "EVENT")), "telemetry")
+    wait_until_idle(name)
     second = invoke(client, name, {"raise": True})[0]
+    retire(client, name)
     end_of(cluster, name, is_shutdown)
     report = lambda: [e for e in printed(cluster, name, "EVENT") if e["type"] == "platform.report"]
-    until_end(lambda: len(report()) == 2, "both reports")
+    until(lambda: len(report()) == 2, "both reports")
     events = printed(cluster, name, "EVENT")
     kinds = [event["type"] for event in events]
     assert kinds[:7] == [
@@ -494,7 +463,6 @@ def test_telemetry_comes_as_aws_sends_it(cluster, client, name):
     by = {}
     for event in events:
         by.setdefault(event["type"], event["record"])
-    arn = client.get_function_configuration(FunctionName=name)["RuntimeVersionConfig"]["RuntimeVersionArn"]
     assert by["platform.initStart"] == {
         "initializationType": "on-demand",
         "phase": "init",
@@ -524,13 +492,13 @@ def test_telemetry_comes_as_aws_sends_it(cluster, client, name):
     assert "TELEMETRY\tName: one\tState: Subscribed\tTypes: [Platform, Function]" in lines(cluster, name)
 
 
-@again_if_disturbed
 def test_telemetry_over_tcp_is_a_line_for_each_event(cluster, client, name):
     deploy(client, name, "tcp")
     _, first = invoke(client, name, {"print": "one \\ two"})
+    retire(client, name)
     end_of(cluster, name, is_shutdown)
     report = lambda: [e for e in printed(cluster, name, "EVENT") if e["type"] == "platform.report"]
-    until_end(report, "the report")
+    until(report, "the report")
     events = printed(cluster, name, "EVENT")
     kinds = [event["type"] for event in events]
     assert kinds[:9] == [
@@ -560,22 +528,26 @@ def test_events_that_a_subscriber_misses_are_counted(cluster, client, name):
 
 
 @pytest.mark.parametrize("log_level", [None, "INFO"])
-@again_if_disturbed
 def test_an_internal_extension_gets_invocations_and_the_shutdown(cluster, client, name, log_level):
     """From a stem, once there is one, and from no stem, which has no such variable."""
     variables = {"AWS_LAMBDA_LOG_LEVEL": log_level} if log_level else {}
-    create(client, name, {"app.py": INTERNAL}, MemorySize=1769, Timeout=10, Environment={"Variables": variables})
-    first, second = [invoke(client, name)[1] for _ in range(2)]
-    in_time(first["who"] == second["who"], "the second came when the first sandbox was gone, or not idle yet")
+    create(
+        client, name, {"app.py": INTERNAL, name: ""}, MemorySize=1769, Timeout=10, Environment={"Variables": variables}
+    )
+    first = invoke_ok(client, name)
+    wait_until_idle(name)
+    second = invoke_ok(client, name)
+    assert first["who"] == second["who"]
     assert second["registered"] == 200 and second["facts"]["functionName"] == name
     assert first["id"] in second["seen"] and second["id"] in second["seen"]
     late = second["late"]
     assert (late[0], late[2]["errorType"]) == (403, "Extension.RegistrationClosed")
-    end = end_of(cluster, name, lambda one: "signal" in one)
-    until(lambda: time.time() * 1000 > end["signal"] + 1_500, "its time is over")
-    # A sandbox created for an invocation that was expected ends later, by itself.
-    alive = [one["alive"] for one in printed(cluster, name) if "alive" in one and one["who"] == end["who"]]
-    in_time(alive and 300 < max(alive) - end["signal"] < 800, end, alive[-1:])
+    retired = retire(client, name)
+    end_of(cluster, name, lambda one: "signal" in one)
+    # It ignores the signal, and may continue for 500 ms.
+    end_of(cluster, name, lambda one: "alive" in one)
+    until(lambda: not sandbox_processes(name), "the runtime is killed")
+    assert time.time() * 1000 >= retired + 500
 
 
 # Its last words cost more than the share of a CPU that a small function has in its time.
@@ -598,11 +570,14 @@ def handler(event, context):
 """
 
 
-def test_output_during_the_shutdown_is_in_the_log(cluster, client, name):
+def test_an_idle_sandbox_shuts_down_and_its_output_is_in_the_log(tmp_path, name):
     """However busy the machine is."""
-    deploy(client, name, app=FAREWELL)
-    invoke(client, name)
-    until(lambda: "farewell" in lines(cluster, name), "its last words")
+    with Cluster(tmp_path, extra=LOG, options='[worker]\nidle_timeout = "1s"\n') as cluster:
+        client = cluster.client()
+        deploy(client, name, app=FAREWELL)
+        invoke(client, name)
+        until(lambda: "farewell" in lines(cluster, name), "its last words")
+        assert end_of(cluster, name, is_shutdown)["event"]["shutdownReason"] == "spindown"
 
 
 def test_an_extension_that_cannot_be_executed_fails_the_init(cluster, client, name):
@@ -621,14 +596,12 @@ def test_eleven_are_too_many(cluster, client, name):
     assert "ErrTooManyExtensions" in document["errorMessage"]
 
 
-@again_if_disturbed
 def test_a_worker_that_stops_lets_extensions_know(tmp_path, name):
-    with Cluster(tmp_path / name[-1], extra=LOG) as cluster:
+    with Cluster(tmp_path, extra=LOG) as cluster:
         client = cluster.client()
         deploy(client, name)
         invoke(client, name)
     ends = [one for one in printed(cluster, name) if is_shutdown(one)]
-    in_time(ends, "the extension said nothing")
     assert [end["event"]["shutdownReason"] for end in ends] == ["spindown"]
 
 
@@ -638,4 +611,5 @@ def test_extensions_and_telemetry_work_under_oci_runtimes(cluster, client, name,
     got = invoke_ok(client, name, {"noted": True, "print": "from the function"})
     assert any(one.get("registered") == 200 for one in got["said"]), got
     until(lambda: "from the function" in str(printed(cluster, name, "EVENT")), "telemetry at the extension")
+    retire(client, name)
     until(lambda: any(map(is_shutdown, printed(cluster, name))), "the SHUTDOWN event")

@@ -8,14 +8,13 @@ import pathlib
 import signal
 import socket
 import sys
-import time
 import uuid
 import zipfile
 
 import botocore.exceptions
 import pytest
 
-from support.harness import ROLE, ROOT, alive, create, invoke, processes, until
+from support.harness import ROLE, ROOT, Cluster, alive, create, invoke, processes, release, until
 from support.snapstart import SNAP_START, optimized
 
 sys.path.append(str(ROOT / "tests" / "hostile"))
@@ -242,10 +241,8 @@ def handler(e, c):
 """,
         Timeout=6,
     )
-    began = time.monotonic()
     invoke(client, name)
     # The runtime's own connection was there first, so it may well have responded; the neighbour must have no trouble.
-    assert time.monotonic() - began < 30
     assert invoke(client, neighbour, 1)[1] == 1
 
 
@@ -298,13 +295,14 @@ def handler(e, c):
     return "answered"
 """,
         MemorySize=3008,
+        # A response that was held back until the timeout would come after the client has given up.
+        Timeout=300,
     )
     pid = cluster.nodes("worker")[0]["pid"]
     resident = lambda: int(open(f"/proc/{pid}/statm").read().split()[1]) * 4096  # noqa: E731
     before = resident()
-    began = time.monotonic()
     response, got = invoke(client, name, LogType="Tail")
-    assert got == "answered" and time.monotonic() - began < 25, response
+    assert got == "answered", response
     assert len(response["Log"]) <= 4096
     assert invoke(client, neighbour, 3)[1] == 3
     assert resident() - before < 64 << 20
@@ -577,23 +575,21 @@ def test_modes_and_devices_of_a_package_do_not_survive(client):
     client.delete_function(FunctionName=name)
 
 
-def test_a_slow_init_does_not_stop_the_cold_starts_of_others(client, hostile):
-    slow = hostile("\ntime.sleep(8)\ndef handler(e, c):\n    return e\n", Timeout=30)
-    # Two for each that a worker starts at a time.
-    count = min(4 * len(os.sched_getaffinity(0)), 32)
-    with concurrent.futures.ThreadPoolExecutor(count) as pool:
-        waiting = [
-            pool.submit(client.invoke, FunctionName=slow, Payload=b"1", InvocationType="RequestResponse")
-            for _ in range(count)
-        ]
-        other = hostile("\ndef handler(e, c):\n    return e\n")
-        began = time.monotonic()
-        assert invoke(client, other, 5)[1] == 5
-        took = time.monotonic() - began
-        # They hold others back for a second each, so for 2 s. If it were for their whole inits it would be 16 s.
-        assert took < 12, took
-        for one in waiting:
-            assert one.result()["StatusCode"] == 200
+def test_a_slow_init_does_not_stop_the_cold_starts_of_others(tmp_path, name):
+    """The worker starts one sandbox at a time, and the slow init phase lasts until the test releases it."""
+    echo = "def handler(e, c):\n    return e\n"
+    hold = f"import os, time\nopen('/tmp/{name}', 'w').close()\nwhile os.path.exists('/tmp/{name}'):\n    time.sleep(0.1)\n"
+    options = '[worker]\nmax_cold_starts = 1\ninit_timeout = "5m"\n'
+    with Cluster(tmp_path, options=options) as cluster, concurrent.futures.ThreadPoolExecutor(1) as pool:
+        client = cluster.client()
+        create(client, "slow", {"app.py": hold + echo})
+        create(client, "other", {"app.py": echo})
+        slow = pool.submit(invoke_ok, client, "slow", 1)
+        until(lambda: processes(name), "the slow init phase has started")
+        assert invoke_ok(client, "other", 5) == 5
+        assert not slow.done()
+        release(name)
+        assert slow.result() == 1
 
 
 def test_a_killed_spawner_is_replaced_and_nothing_of_it_is_left(client, cluster, hostile, neighbour):

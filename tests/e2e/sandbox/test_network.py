@@ -8,7 +8,6 @@ import pathlib
 import socket
 import socketserver
 import subprocess
-import time
 import uuid
 
 import pytest
@@ -187,7 +186,7 @@ def test_a_function_whose_tag_says_so_has_loopback_alone(function):
 def test_addresses_of_the_cluster_are_refused_at_once(function):
     cluster, _, call = function
     refused = {"No route to host", "Connection refused"}
-    begin = time.monotonic()
+    # A connection that is not rejected at once ends as "timeout".
     assert connect(call, "192.0.2.1", 7001) in refused, "a service of the machine"
     for address in METADATA:
         assert connect(call, address, 7001) in refused, address
@@ -197,8 +196,6 @@ def test_addresses_of_the_cluster_are_refused_at_once(function):
             # The cluster's own URL is the sandbox's endpoint for AWS's APIs.
             if f"http://{host}:{port}" != cluster.info["endpoint"]:
                 assert connect(call, host, port) in refused | {"Network is unreachable"}, (host, node)
-    # After its first six refusals the kernel sends one a second, so this takes some 15 s where nothing is slow.
-    assert time.monotonic() - begin < 40, "none waited for long"
     assert call("raw") == "Operation not permitted"
 
 
@@ -268,7 +265,7 @@ def test_sandboxes_cannot_be_reached_from_outside_or_each_other(function, world)
         marker = f"listens-{uuid.uuid4().hex}"
         with concurrent.futures.ThreadPoolExecutor(1) as pool:
             listening = pool.submit(listen, marker)
-            own = until(lambda: written_address(marker), "a sandbox that listens", 20)
+            own = until(lambda: written_address(marker), "a sandbox that listens")
             with inside(world[1]):
                 for target in (own, "198.18.0.2", "198.18.0.6"):
                     with pytest.raises(OSError):
