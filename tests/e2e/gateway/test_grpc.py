@@ -240,8 +240,13 @@ EXAMPLES = {
 }
 
 
-@pytest.mark.promise("clients can use gRPC")
-@pytest.mark.parametrize("language", ["python", *(pytest.param(one, marks=pytest.mark.slow) for one in ("go", "java"))])
+@pytest.mark.parametrize(
+    "language",
+    [
+        pytest.param("python", marks=pytest.mark.promise("clients can use gRPC")),
+        *(pytest.param(one, marks=pytest.mark.slow) for one in ("go", "java")),
+    ],
+)
 def test_example_clients(client, example_env, name, language):
     create(client, name, APP)
     output = run([*EXAMPLES[language], name, "42"], 900, env=example_env, cwd=ROOT / "examples/grpc" / language)

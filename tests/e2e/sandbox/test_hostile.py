@@ -104,7 +104,14 @@ def handler(facts, context):
 """
 
 
-@pytest.fixture(scope="module", params=["started", "restored", pytest.param("gvisor", marks=pytest.mark.slow)])
+KINDS = [
+    pytest.param("started", marks=pytest.mark.promise("no attack on a sandbox succeeds")),
+    "restored",
+    pytest.param("gvisor", marks=pytest.mark.slow),
+]
+
+
+@pytest.fixture(scope="module", params=KINDS)
 def kind(request):
     return request.param
 
@@ -172,7 +179,6 @@ def test_the_table_has_every_kind_of_attempt_and_no_name_twice():
     [(name, what, expected) for name, _, what, expected, _ in attackers.TABLE],
     ids=[f"{kind}: {name}" for name, kind, *_ in attackers.TABLE],
 )
-@pytest.mark.promise("no attack on a sandbox succeeds")
 def test_an_attempt_meets_its_refusal(kind, outcomes, name, what, expected):
     if kind == "gvisor" and name in gvisor.OUTCOMES and outcomes[name].startswith(gvisor.OUTCOMES[name]):
         return
