@@ -40,14 +40,16 @@ def until(condition, what, timeout=60.0, every=0.02):
     A failed assertion or a programming mistake in the condition fails the test at once. Any other exception, such as a
     rejected request or a missing file, means "not yet", and the last one is reported.
 
-    The pause between two checks is `every` seconds, or an eighth of the wait so far, up to half a second. Checks cost CPU time."""
+    The pause between two checks is at least `every` seconds. Checks cost CPU time, so it grows to an eighth of the wait so far
+    and to five times the duration of the last check, up to half a second."""
     start = time.monotonic()
     deadline = start + timeout
     last = None
     is_late = False
     while not is_late:
         # Whoever got no CPU until the deadline looks once more.
-        is_late = time.monotonic() >= deadline
+        checked = time.monotonic()
+        is_late = checked >= deadline
         try:
             value = condition()
             if value:
@@ -56,7 +58,8 @@ def until(condition, what, timeout=60.0, every=0.02):
             raise
         except Exception as error:
             last = error
-        time.sleep(every and max(every, min((time.monotonic() - start) / 8, 0.5)))
+        now = time.monotonic()
+        time.sleep(every and max(every, min(max((now - start) / 8, (now - checked) * 5), 0.5)))
     raise AssertionError(f"not within {timeout} s: {what}; last error: {last!r}")
 
 
@@ -410,7 +413,8 @@ def log_messages(logs, group, **members):
 def active(client, name):
     def settled():
         document = client.get_function_configuration(FunctionName=name)
-        assert "Failed" not in (document["State"], document.get("LastUpdateStatus")), document
+        assert document["State"] != "Failed", f"{name}: {document.get('StateReason')}"
+        assert document.get("LastUpdateStatus") != "Failed", f"{name}: {document.get('LastUpdateStatusReason')}"
         return document["State"] == "Active" and document["LastUpdateStatus"] == "Successful"
 
     until(settled, f"{name} active")
