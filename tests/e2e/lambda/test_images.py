@@ -73,7 +73,9 @@ class Place:
     def build_base(self):
         """Debian's Python and the client that AWS publishes, installed by pip."""
         root = RUNTIMES / "python3.11" / "root"
-        run("tar", "-C", root, "--exclude=./var/runtime", "-cf", self.dir / "base.tar", ".")
+        # Python needs none of these. Each megabyte is compressed, pushed, pulled, hashed and unpacked.
+        unused = ["./var/runtime", "./var/hearth/serverless", "./usr/lib/file", "libicu*", "gconv"]
+        run("tar", "-C", root, *(f"--exclude={name}" for name in unused), "-cf", self.dir / "base.tar", ".")
         site = self.dir / "client/usr/local/lib/python3.11/dist-packages"
         run(
             ROOT / ".venv/bin/pip",
