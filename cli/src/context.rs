@@ -38,9 +38,10 @@ const IMPORT_MAX_BYTES: u64 = 1 << 20;
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum ContextCommand {
-    /// Show the cluster that commands use.
+    /// Show which cluster commands connect to.
     Show,
-    /// Print the endpoint, region and root credentials for a shell: eval "$(hearth context env)".
+    /// Print the endpoint, region and root credentials as shell variables. Load them with `eval
+    /// "$(hearth context env)"`.
     Env,
     /// Print a context for another computer. Run this on a machine with a controller.
     ///

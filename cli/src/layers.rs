@@ -33,7 +33,8 @@ pub(crate) enum LayersCommand {
     /// Store a layer version under its ARN on AWS, so that templates can name it unchanged.
     #[command(after_help = EXAMPLE)]
     Import(ImportArgs),
-    /// Build a layer of Powertools for AWS Lambda from its packages, for an import elsewhere.
+    /// Build a layer of Powertools for AWS Lambda from its packages, so that you can import it on a
+    /// machine without internet access.
     Build {
         /// The ARN of the layer version.
         #[arg(value_parser = version_arn)]

@@ -44,12 +44,13 @@ enum StorageCommand {
         /// Data directory to create. It must be empty if it exists.
         #[arg(long, required_unless_present = "config", conflicts_with = "config")]
         data_dir: Option<PathBuf>,
-        /// Options of a storage node. The backup is restored where that node keeps its data.
+        /// Configuration file of a storage node. The backup is restored where that node keeps its
+        /// data.
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
     },
-    /// Give up the cluster's buckets, tables and streams, so that storage nodes accept an empty or
-    /// another database. It deletes nothing.
+    /// Detach the cluster from its buckets, tables and streams, so that storage nodes accept an
+    /// empty or different database. It deletes nothing.
     Reset(MembersArgs),
     /// Test external servers of S3, DynamoDB and Kinesis for the features that Hearth needs.
     Check(storage_check::CheckArgs),
@@ -60,7 +61,7 @@ struct StorageBackupArgs {
     /// File for the backup (mode 0600). Objects are encrypted in it; tables and streams are not.
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
-    /// Address of the storage node. [default: that of `hearth context show`]
+    /// Address of the storage node. [default: the one that `hearth context show` lists]
     #[arg(long, value_name = "HOST:PORT")]
     address: Option<String>,
     #[command(flatten)]

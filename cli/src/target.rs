@@ -15,8 +15,9 @@ use crate::up::{Role, addresses, read_cluster};
 /// The cluster that a client command is for.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct TargetArgs {
-    /// URL of a gateway, or of a TCP load balancer before the gateways. [default: the cluster in
-    /// --data-dir if that is given, else AWS_ENDPOINT_URL, else that of `hearth context show`]
+    /// URL of a gateway, or of a TCP load balancer in front of the gateways. [default: the cluster
+    /// in --data-dir if you give one, then AWS_ENDPOINT_URL, then the cluster of `hearth context
+    /// show`]
     #[arg(long, value_name = "URL", env = "HEARTH_ENDPOINT")]
     endpoint: Option<ClusterUrl>,
     /// Data directory of a cluster that `hearth up` started. [default: /var/lib/hearth/cluster]

@@ -41,8 +41,8 @@ const EVENT: &str = r#"{"hearth":"try"}"#;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct TryArgs {
-    /// Address of a gateway or a load balancer. [default: that of AWS_ENDPOINT_URL, else of the
-    /// context, else 127.0.0.1:9100]
+    /// Address of a gateway or a load balancer. [default: AWS_ENDPOINT_URL, then the cluster of
+    /// `hearth context show`, then 127.0.0.1:9100]
     #[arg(long, value_name = "HOST:PORT")]
     gateway: Option<String>,
     /// Runtime of the function: python, nodejs or ruby, in a version that is installed.
@@ -54,8 +54,8 @@ pub(crate) struct TryArgs {
     /// Also list the resources of these services, which shows that their storage works.
     #[arg(long, value_delimiter = ',', value_name = "SERVICES")]
     storage: Vec<StorageService>,
-    /// Do not verify the gateway's certificate. The secret key is not sent, but a false gateway
-    /// could fake the result and replay the requests.
+    /// Do not verify the gateway's certificate. The secret key is not sent, but an impostor could
+    /// fake the result and replay the requests.
     #[arg(long)]
     no_verify_ssl: bool,
 }

@@ -59,8 +59,8 @@ pub(crate) struct UpArgs {
     /// Address of the first gateway, for AWS clients. Port 0 picks a free port.
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:9100")]
     pub(crate) listen: SocketAddr,
-    /// Port of the web console, at the IP address of --listen. [default: as before, else 9190 if
-    /// --listen has port 9100, else a free one]
+    /// Port of the web console, at the IP address of --listen. [default: the port of the previous
+    /// start. At first it is 9190 if --listen has port 9100, and otherwise a free port]
     #[arg(long, value_name = "PORT")]
     pub(crate) console_port: Option<std::num::NonZeroU16>,
     /// Do not serve the web console.
@@ -69,19 +69,21 @@ pub(crate) struct UpArgs {
     /// Directory of the runtimes. A missing one is installed there on first use.
     #[arg(long, value_name = "DIR", default_value = DEFAULT_RUNTIMES_DIR)]
     pub(crate) runtimes_dir: PathBuf,
-    /// Number of controllers: 1, 3 or 5. Three survive the loss of one. [default: 1, or as before]
+    /// Number of controllers: 1, 3 or 5. Three survive the loss of one. [default: 1, or the value
+    /// of the previous start]
     #[arg(long, value_name = "N")]
     pub(crate) controllers: Option<u16>,
-    /// Number of workers, which run functions. [default: 1, or as before]
+    /// Number of workers, which run functions. [default: 1, or the value of the previous start]
     #[arg(long, value_name = "N")]
     pub(crate) workers: Option<u16>,
-    /// Number of gateways, which serve clients. [default: 1, or as before]
+    /// Number of gateways, which serve clients. [default: 1, or the value of the previous start]
     #[arg(long, value_name = "N")]
     pub(crate) gateways: Option<u16>,
-    /// Region of the cluster. [default: us-east-1, or as before]
+    /// Region of the cluster. [default: us-east-1, or the value of the previous start]
     #[arg(long)]
     pub(crate) region: Option<String>,
-    /// Account of the root credentials, 12 digits. [default: 000000000000, or as before]
+    /// Account of the root credentials, 12 digits. [default: 000000000000, or the value of the
+    /// previous start]
     #[arg(long, value_name = "ACCOUNT")]
     pub(crate) account_id: Option<String>,
     /// Show the log with this filter, for example `info` or `hearth_worker=debug`. [default: info;
@@ -89,8 +91,8 @@ pub(crate) struct UpArgs {
     #[arg(long, value_name = "FILTER")]
     pub(crate) log: Option<String>,
 
-    /// Domain of all URLs that the cluster generates, as a name or a URL. It and all names below it
-    /// must lead to this machine. [default: URLs have the address of --listen]
+    /// Domain of all URLs that the cluster generates, as a name or a URL. The domain and all its
+    /// subdomains must resolve to this machine. [default: URLs have the address of --listen]
     #[arg(long, value_name = "NAME", help_heading = "Names")]
     pub(crate) domain: Option<String>,
     /// Serve DNS for AWS's host names and the names under --domain.
@@ -116,15 +118,17 @@ pub(crate) struct UpArgs {
     /// repeated.
     #[arg(long, value_name = "OLD=NEW", value_parser = runtime_substitute, help_heading = "Functions")]
     pub(crate) runtime_substitute: Vec<(String, String)>,
-    /// Accept resource types and settings that Hearth lacks, without effect. `preset` has the harmless
-    /// ones, such as certificates and DNS records. Other entries are like AWS::WAFv2::WebACL.
+    /// Accept resource types and settings that Hearth lacks, without effect. `preset` covers the
+    /// harmless ones, such as certificates and DNS records. You can also name types, such as
+    /// AWS::WAFv2::WebACL.
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = crate::check::placeholder, help_heading = "Functions")]
     pub(crate) placeholders: Vec<String>,
     /// Whether functions can reach the external network.
     #[arg(long, value_enum, default_value = "auto", help_heading = "Functions")]
     pub(crate) network: UpNetwork,
-    /// Endpoint of a server for an AWS service: sqs, sns, s3, events, dynamodb or kinesis. May be
-    /// repeated. Keys for it go into --options (table gateway.endpoints.sqs, for example).
+    /// Use an external server for an AWS service: sqs, sns, s3, events, dynamodb or kinesis. May be
+    /// repeated. Put its credentials in the file of --options, in a table such as
+    /// `gateway.endpoints.sqs`.
     #[arg(long, value_name = "SERVICE=URL", value_parser = endpoint_for, help_heading = "Functions")]
     pub(crate) endpoint_for: Vec<(String, String)>,
     /// Do not start S3, DynamoDB and Kinesis servers on this machine. Without this option, each
@@ -190,7 +194,7 @@ pub(crate) struct UpArgs {
     /// Serve plain HTTP again, after an earlier start with --no-plain-http.
     #[arg(long, conflicts_with = "no_plain_http", help_heading = "Security")]
     pub(crate) plain_http: bool,
-    /// TLS between nodes.
+    /// Whether nodes use TLS with each other.
     #[arg(long, value_enum, default_value = "on", help_heading = "Security")]
     pub(crate) tls: UpTls,
     /// Lifetime of the nodes' certificates. They are renewed after two thirds of it.
@@ -202,12 +206,12 @@ pub(crate) struct UpArgs {
     )]
     pub(crate) certificate_life: HumanDuration,
 
-    /// File for scripts, written when the cluster is ready: endpoints, credentials and nodes as
-    /// JSON.
+    /// When the cluster is ready, write its endpoints, credentials and nodes to this file as JSON,
+    /// for use in scripts.
     #[arg(long, value_name = "FILE", help_heading = "Automation")]
     pub(crate) ready_file: Option<PathBuf>,
-    /// TOML file with the tables `controller`, `worker` and `gateway`, for the options of nodes
-    /// that have no flag here. `hearth worker --sample` lists those of workers.
+    /// TOML file with the tables `controller`, `worker` and `gateway`, for options that have no
+    /// flag here. `hearth ROLE --sample` lists them.
     #[arg(long, value_name = "FILE", help_heading = "Automation")]
     pub(crate) options: Option<PathBuf>,
     /// OTLP/gRPC endpoint that receives traces.

@@ -32,7 +32,7 @@ const DEPLOYMENT_INTERVAL: Duration = Duration::from_millis(100);
 /// A function in a cluster of `hearth up`.
 #[derive(Clone, Debug, Args)]
 struct FunctionArgs {
-    /// The function's name, or a part that only one name has, such as its logical id.
+    /// The function's name, or a unique part of it, such as its logical id.
     function: String,
     /// The function's account. [default: the cluster's root account]
     #[arg(long)]
@@ -46,7 +46,7 @@ struct FunctionArgs {
 pub(crate) struct DevArgs {
     #[command(flatten)]
     function: FunctionArgs,
-    /// The directory that replaces the function's package. It needs the dependencies too.
+    /// The directory that replaces the function's package. It must contain the dependencies too.
     #[arg(default_value = ".")]
     dir: PathBuf,
 }

@@ -23,9 +23,10 @@ use crate::variable;
 struct ConnectionArgs {
     #[command(flatten)]
     target: TargetArgs,
-    /// Use the cluster and the role of a profile of `hearth login`. [default: AWS_PROFILE if it is
-    /// one. Else AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN for a cluster that
-    /// a URL names, and the root credentials for that of a data directory or context]
+    /// Use the cluster and the role of a profile of `hearth login`. [default: AWS_PROFILE, if it
+    /// names such a profile. Without a profile, a cluster given by URL uses AWS_ACCESS_KEY_ID,
+    /// AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, and a cluster given by a data directory or
+    /// context uses its root credentials]
     #[arg(long, value_name = "NAME")]
     profile: Option<String>,
 }

@@ -52,7 +52,7 @@ come from such a sample start with ~. Only the operator's account sees the nodes
 #[derive(Debug, clap::Args)]
 #[command(after_help = COLUMNS)]
 pub(crate) struct TopArgs {
-    /// Print once and exit. [default if the output is not a terminal]
+    /// Print once and exit. This is the default if the output is not a terminal.
     #[arg(long)]
     once: bool,
     /// Time between updates.

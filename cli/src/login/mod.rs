@@ -73,7 +73,7 @@ pub(crate) struct LoginArgs {
 /// The flags that are remembered for the next sign-in.
 #[derive(Clone, Debug, clap::Args)]
 struct SettingsArgs {
-    /// URL of a gateway. [default: that of the last sign-in, else as for `hearth exec`]
+    /// URL of a gateway. [default: the URL of the last sign-in, then the same as for `hearth exec`]
     #[arg(long, value_name = "URL")]
     endpoint: Option<ClusterUrl>,
     /// URL of the OpenID Connect provider.

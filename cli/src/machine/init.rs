@@ -34,11 +34,12 @@ const AVAILABLE_CONTROLLERS: usize = 3;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct InitArgs {
-    /// Roles of this machine: controller, worker, gateway, storage. It needs a controller. Without
-    /// storage, the cluster has no S3, DynamoDB and Kinesis. [default: all]
+    /// Roles of this machine: controller, worker, gateway, storage. They must include controller.
+    /// Without storage, the cluster has no S3, DynamoDB and Kinesis. [default: all]
     #[arg(long = "role", value_name = "ROLE", value_delimiter = ',', value_parser = parse_role)]
     roles: Vec<NodeRole>,
-    /// IP address at which the other machines reach this one. [default: that of the default route]
+    /// IP address at which the other machines reach this one. [default: the source address of the
+    /// default route]
     #[arg(long, value_name = "IP")]
     address: Option<IpAddr>,
     /// Name of the cluster. It cannot be changed. [default: a random one]
@@ -53,8 +54,9 @@ pub(crate) struct InitArgs {
     /// Port at which gateways serve clients, with HTTP and HTTPS. [default: 9100]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// Domain of all generated URLs, or the URL of a load balancer. It and all names below it must
-    /// lead to the gateways. [default: URLs have the floating address, or this machine's]
+    /// Domain of all generated URLs, or the URL of a load balancer. The domain and all its
+    /// subdomains must resolve to the gateways. [default: URLs have the floating address, or this
+    /// machine's]
     #[arg(long)]
     domain: Option<String>,
     /// A free IPv4 address in this machine's subnet, which moves to a machine whose gateway is ready.
@@ -70,8 +72,8 @@ pub(crate) struct InitArgs {
     /// [default: native]
     #[arg(long)]
     sandbox: Option<MinimumSandbox>,
-    /// TOML file with further options for all machines, in the tables [controller], [worker],
-    /// [gateway] and [storage]. `hearth ROLE --sample` lists the options.
+    /// TOML file with further options for all machines, in the tables `controller`, `worker`,
+    /// `gateway` and `storage`. `hearth ROLE --sample` lists the options.
     #[arg(long, value_name = "FILE")]
     options: Option<PathBuf>,
     /// Create the cluster from a backup: a file, s3://BUCKET/KEY, or s3://BUCKET/PREFIX/ for the
@@ -83,7 +85,8 @@ pub(crate) struct InitArgs {
         conflicts_with = "region"
     )]
     restore: Option<PathBuf>,
-    /// The old cluster's /etc/hearth/secrets, or any file with its line HEARTH_MASTER_KEY=...
+    /// The old cluster's /etc/hearth/secrets, or any file that sets HEARTH_MASTER_KEY to its master
+    /// key.
     #[arg(long, value_name = "FILE", requires = "restore")]
     secrets: Option<PathBuf>,
 }

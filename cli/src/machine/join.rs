@@ -36,12 +36,13 @@ pub(crate) struct JoinArgs {
     /// The token that `hearth init` or `hearth token create` printed. It works for one machine.
     #[arg(long, env = "HEARTH_JOIN_TOKEN", hide_env_values = true)]
     token: String,
-    /// Roles of this machine: controller, worker, gateway, storage. The token must allow them.
-    /// A controller or a gateway brings the storage role with it.
-    /// [default: those of the token, but no sixth controller]
+    /// Roles of this machine: controller, worker, gateway, storage. The token must allow them. A
+    /// machine with a controller or a gateway also gets the storage role. [default: the token's
+    /// roles, without controller if the cluster already has five]
     #[arg(long = "role", value_name = "ROLE", value_delimiter = ',', value_parser = parse_role)]
     roles: Vec<NodeRole>,
-    /// IP address at which the other machines reach this one. [default: that of the route to URL]
+    /// IP address at which the other machines reach this one. [default: the source address of the
+    /// route to URL]
     #[arg(long, value_name = "IP")]
     address: Option<IpAddr>,
 }

@@ -13,16 +13,17 @@ use crate::{members, nodes};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct LeaveArgs {
-    /// Remove another machine, which is lost or has stopped its nodes. Its number is the id of its
-    /// nodes without the last digit. The cluster is that of `hearth context show`.
+    /// Remove another machine, which is lost or has stopped its nodes. Give its number, which is
+    /// the id of any of its nodes without the last digit. This acts on the cluster of `hearth
+    /// context show`.
     #[arg(long, value_name = "NUMBER", conflicts_with_all = ["delete_data", "force"])]
     machine: Option<u64>,
     /// Leave even if this machine has the last controller, and so the only copy of the cluster's
     /// data. That data is deleted.
     #[arg(long)]
     delete_data: bool,
-    /// Clean this machine without telling the cluster, because it is gone or has removed the
-    /// machine already.
+    /// Clean up this machine without contacting the cluster. Use this if the cluster no longer
+    /// exists, or has already removed the machine.
     #[arg(long)]
     force: bool,
 }

@@ -49,12 +49,12 @@ const UNKNOWN_GENERATION: u64 = 0;
 pub(crate) enum MasterKeyCommand {
     /// Replace the master key while the cluster runs, and print the new one.
     ///
-    /// The new key is random, unless HEARTH_NEW_MASTER_KEY has one. Run it where a controller runs,
-    /// or set HEARTH_MASTER_KEY to the current key.
+    /// The new key is random, unless you set HEARTH_NEW_MASTER_KEY. Run the command on a machine
+    /// with a controller, or set HEARTH_MASTER_KEY to the current key.
     Rotate {
-        /// Also replace the cluster key, because the old master key has leaked together with a
-        /// backup or a disk. This ends all sessions, changes the CA for clients, and needs a restart
-        /// of all nodes.
+        /// Also replace the cluster key, if the old master key has leaked together with a backup or
+        /// a disk. This ends all sessions, changes the CA for clients, and needs a restart of all
+        /// nodes.
         #[arg(long)]
         cluster_key: bool,
         #[command(flatten)]
@@ -65,7 +65,8 @@ pub(crate) enum MasterKeyCommand {
         #[command(flatten)]
         at: MembersArgs,
     },
-    /// Make former keys useless. Run it when all controllers will get the new key at their next start.
+    /// Invalidate the previous master keys. Run this once every controller is configured to start
+    /// with the new key.
     Retire {
         #[command(flatten)]
         at: MembersArgs,

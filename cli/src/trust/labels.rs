@@ -17,7 +17,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 pub(crate) struct LabelArgs {
     /// Id of the worker. It need not have joined yet.
     id: u64,
-    /// All labels of the worker, as in its options.
+    /// The worker's complete set of labels, which must match `[labels]` in its configuration.
     #[arg(value_name = "NAME=VALUE")]
     labels: Vec<String>,
     #[command(flatten)]
