@@ -1,6 +1,8 @@
 //! The command-line commands and flags. All other options of a node are in the TOML file of its
 //! role.
 
+#[cfg(test)]
+mod tests;
 mod up;
 
 use std::path::PathBuf;
@@ -53,9 +55,10 @@ pub(crate) enum Command {
     /// Create a production cluster, with this machine as its first.
     ///
     /// It checks the machine, creates the CA and the secrets, writes /etc/hearth, and starts the
-    /// nodes with systemd. Then it prints the commands for two more machines. It can be repeated.
+    /// nodes with systemd. Then it prints the commands that add two more machines. You can safely
+    /// run it again.
     Init(Box<crate::machine::init::InitArgs>),
-    /// Add this machine to a cluster. It can be repeated after an interruption.
+    /// Add this machine to a cluster. If it is interrupted, run it again.
     Join(crate::machine::join::JoinArgs),
     /// Remove this machine from its cluster, and delete its nodes' data.
     ///
@@ -73,7 +76,7 @@ pub(crate) enum Command {
     },
     /// Check this machine and its cluster, and show how to fix each problem.
     Doctor(crate::doctor::DoctorArgs),
-    /// Show the cluster that commands use, or use it from another computer.
+    /// Show which cluster commands connect to, or set up access from another computer.
     Context {
         #[command(subcommand)]
         command: crate::context::ContextCommand,
@@ -88,8 +91,9 @@ pub(crate) enum Command {
     Logout(crate::login::ProfileArg),
     /// Run a tool or a test suite against a cluster, as if the cluster were AWS.
     ///
-    /// The command gets credentials and an endpoint. For it and its children, AWS's host names lead
-    /// to the cluster, and the cluster's certificates are trusted. The machine is not changed.
+    /// The command gets credentials and an endpoint. Within it and its child processes, AWS's host
+    /// names resolve to the cluster, and the cluster's certificates are trusted. Other programs on
+    /// the machine are not affected.
     Exec(ExecArgs),
     /// Show what Hearth would reject, ignore or run differently in a template. It needs no cluster.
     Check(crate::check::CheckArgs),
@@ -105,11 +109,11 @@ pub(crate) enum Command {
     Why(crate::inspect::why::WhyArgs),
     /// Watch the nodes, the busiest functions and the latest failures, until Ctrl-C.
     Top(crate::inspect::top::TopArgs),
-    /// Run a deployed function from a local directory, with each saved change.
+    /// Run a deployed function from a local directory, and reload it whenever you save a change.
     Dev(crate::development::DevArgs),
     /// Run a deployed Python, Node.js or Java function under a debugger, without timeouts.
     Debug(crate::development::DebugArgs),
-    /// Add layers that are public on AWS, under their own ARNs.
+    /// Add layers that are public on AWS, with the same ARNs as there.
     Layers {
         #[command(subcommand)]
         command: crate::layers::LayersCommand,
@@ -128,21 +132,21 @@ pub(crate) enum Command {
     Try(TryArgs),
     /// Create, list, suspend and delete the accounts of teams.
     ///
-    /// It needs the same variables as `hearth try`.
+    /// It needs the environment variables that `hearth up` or `hearth context env` prints.
     Accounts(AccountsArgs),
-    /// Replace the root key of the management account, or show it.
+    /// Rotate or show the root credentials of the management account.
     RootKey {
         #[command(subcommand)]
         command: crate::root_key::RootKeyCommand,
     },
-    /// Replace the master key, which protects the cluster's data, or show it.
+    /// Rotate or show the master key, which protects the cluster's data.
     MasterKey {
         #[command(subcommand)]
         command: crate::master_key::MasterKeyCommand,
     },
     /// Show the usage of a month and what it costs.
     ///
-    /// It needs the same variables as `hearth try`.
+    /// It needs the environment variables that `hearth up` or `hearth context env` prints.
     Usage(UsageArgs),
     /// List all nodes of a cluster, with their state and load.
     Nodes(NodesArgs),
@@ -164,7 +168,8 @@ pub(crate) enum Command {
     Drain(DrainArgs),
     /// Declare an unreachable worker dead, which frees its quotas and revokes its certificate.
     Forget(ForgetArgs),
-    /// Approve the labels with which a worker starts next. A worker cannot change them by itself.
+    /// Approve the labels that a worker may have at its next start. A worker cannot change its own
+    /// labels.
     Label(crate::trust::labels::LabelArgs),
     /// Make the controllers reject the certificates of a node or an operator; --undo reverses this.
     Revoke(crate::trust::revoke::RevokeArgs),
@@ -217,7 +222,7 @@ pub(crate) enum Command {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RoleArgs {
-    /// The role's TOML file.
+    /// The node's configuration file, in TOML.
     #[arg(long, required_unless_present = "sample")]
     pub(crate) config: Option<PathBuf>,
     /// Print a commented sample file with every option and its default.
@@ -235,7 +240,7 @@ pub(crate) enum RuntimeCommand {
     Install(Box<InstallArgs>),
     /// Write an installed runtime to a file, for machines without a package registry.
     Export {
-        /// For example `python3.11`.
+        /// Name of the runtime, such as `python3.11`.
         name: String,
         /// The file to write, a compressed tar archive.
         file: PathBuf,
@@ -245,7 +250,7 @@ pub(crate) enum RuntimeCommand {
     },
     /// Install a runtime from a file that `export` has written.
     Import {
-        /// The file.
+        /// The runtime's archive.
         file: PathBuf,
         #[command(flatten)]
         cluster: ClusterInstallArgs,
@@ -255,7 +260,7 @@ pub(crate) enum RuntimeCommand {
     },
     /// Stop distributing a runtime to new workers. Workers that have it keep it.
     Unpublish {
-        /// For example `python3.11`.
+        /// Name of the runtime, such as `python3.11`.
         name: String,
         #[command(flatten)]
         at: MembersArgs,
@@ -289,20 +294,20 @@ pub(crate) struct InstallArgs {
     /// Only list the runtimes: installed, outdated or not installed.
     #[arg(long)]
     pub(crate) list: bool,
-    /// Keep the pack of an earlier release if a new one cannot be built.
+    /// Keep the runtime that an earlier release installed, if it cannot be rebuilt.
     #[arg(long)]
     pub(crate) keep_old: bool,
-    /// Rebuild installed runtimes, with the newest Debian packages, or the newest image of its tag.
-    /// This applies security fixes.
+    /// Rebuild installed runtimes, from the newest Debian packages, or from the newest image with
+    /// their tag. Use this to apply security fixes.
     #[arg(long, conflicts_with = "keep_old")]
     pub(crate) again: bool,
     /// Build the runtime from a base image of AWS Lambda, such as
     /// `public.ecr.aws/lambda/python:3.12`.
     #[arg(long)]
     pub(crate) image: Option<Reference>,
-    /// Options of a worker, or those given to `hearth up`, with `[registries]`: mirrors,
-    /// credentials and CAs for images. [default: registries are accessed over HTTPS, without
-    /// credentials]
+    /// Read mirrors, credentials and CAs for images from `[registries]` in this file: a worker's
+    /// configuration, or the file of `hearth up --options`. [default: registries are accessed over
+    /// HTTPS, without credentials]
     #[arg(long, value_name = "FILE")]
     pub(crate) registries: Option<PathBuf>,
     /// Directory of the runtimes.
@@ -321,7 +326,7 @@ pub(crate) enum ControllersCommand {
     },
     /// Add a running controller that was started with empty `peers`.
     Add {
-        /// Its `node_id`.
+        /// The controller's `node_id`.
         id: u64,
         /// HOST:PORT where the other controllers reach it.
         addr: String,
@@ -330,7 +335,7 @@ pub(crate) enum ControllersCommand {
     },
     /// Remove a controller. Stop its process afterwards.
     Remove {
-        /// Its `node_id`.
+        /// The controller's `node_id`.
         id: u64,
         #[command(flatten)]
         at: MembersArgs,
@@ -340,15 +345,15 @@ pub(crate) enum ControllersCommand {
 /// The cluster that a command is for.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct MembersArgs {
-    /// HOST:PORT of any controller of the cluster. [default: those of `hearth context show`, else
-    /// of --data-dir]
+    /// HOST:PORT of any controller of the cluster. [default: the cluster of `hearth context show`,
+    /// then the one in --data-dir]
     #[arg(long)]
     pub(crate) controller: Option<String>,
     /// Data directory of a cluster that `hearth up` started. [default: /var/lib/hearth/cluster]
     #[arg(long, env = "HEARTH_DATA_DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Directory of an operator's certificate (`hearth ca issue --role operator`). [default: that
-    /// of the context, else issued from the CA in --data-dir]
+    /// Directory of an operator's certificate (`hearth ca issue --role operator`). [default: the
+    /// context's certificate, or one issued by the CA in --data-dir]
     #[arg(long)]
     pub(crate) tls_dir: Option<PathBuf>,
     /// Whether an imported context is ignored, because the command changes this machine.
@@ -365,7 +370,7 @@ pub(crate) struct EventSelection {
     /// Only events of this function.
     #[arg(long)]
     pub(crate) function: Option<String>,
-    /// Only messages that this service delivers: `events` is EventBridge.
+    /// Only messages that this service delivers (`events` means EventBridge).
     #[arg(long, conflicts_with = "function", value_parser = crate::events::SERVICES)]
     pub(crate) service: Option<String>,
     /// Only messages of this queue. Only `list` has this option.
@@ -421,15 +426,15 @@ pub(crate) enum EventsCommand {
 pub(crate) enum TokenCommand {
     /// Print the `hearth join` command for one more machine.
     Create {
-        /// Print a token for one node that you set up by hand instead: controller, worker, gateway
-        /// or storage.
+        /// Print a token for a single node that you set up by hand, with this role: controller,
+        /// worker, gateway or storage.
         #[arg(long)]
         role: Option<NodeRole>,
-        /// Id of that node. An id that was used before needs this. [default: any new id]
+        /// Id of that node. Required if the id has been used before. [default: any new id]
         #[arg(long, requires = "role")]
         id: Option<u64>,
-        /// The only roles that the machine can have. With `worker` alone, the token gives no secret
-        /// of the cluster. [default: controller,worker,gateway]
+        /// Roles that the machine may have. A token for `worker` alone gives no access to the
+        /// cluster's secrets. [default: controller,worker,gateway]
         #[arg(
             long,
             value_name = "ROLE",
@@ -449,9 +454,9 @@ pub(crate) enum TokenCommand {
 pub(crate) enum CaCommand {
     /// Print the certificates that clients must trust to reach the cluster over HTTPS, as PEM.
     ///
-    /// The first CA can certify only AWS's host names, localhost, the cluster's own names and IP
-    /// addresses. Each further one is for the host name of one gateway. The other
-    /// subcommands concern a separate CA, that of the nodes.
+    /// The first CA in the output can sign only for AWS's host names, localhost, and the cluster's
+    /// own names and IP addresses. Any others each cover the host name of one gateway. The other
+    /// `ca` commands manage a separate CA, which nodes use among themselves.
     Export(TargetArgs),
     /// Create a CA for the nodes: `ca.pem` for all nodes, `ca.key` for the controllers that sign. Prints its
     /// SHA-256.
@@ -474,7 +479,7 @@ pub(crate) enum CaCommand {
         /// Role of the owner: controller, worker, gateway, storage or operator.
         #[arg(long)]
         role: NodeRole,
-        /// Id of the node. An operator without one gets a random id, for `hearth revoke`.
+        /// Id of the node. An operator without one gets a random id, which `hearth revoke` takes.
         #[arg(long, default_value_t = 0)]
         id: u64,
         /// Directory for the new files.
@@ -492,8 +497,7 @@ pub(crate) enum CaCommand {
         /// Id of the cluster.
         #[arg(long)]
         cluster_id: String,
-        /// begin: nodes trust a second CA. switch: the second CA signs. finish: nodes trust only
-        /// the second CA.
+        /// The step to perform, in this order.
         step: RotateStep,
     },
 }
@@ -541,23 +545,24 @@ pub(crate) struct RestoreArgs {
     /// Data directory to create. It must be empty if it exists.
     #[arg(long, required_unless_present_any = ["dry_run", "config"])]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Options file of an existing controller, whose data directory is then created. It needs
-    /// `advertise`, and the master key in HEARTH_MASTER_KEY. The storage is not restored.
+    /// Restore into the data directory that this controller configuration names. The file must set
+    /// `advertise`, and HEARTH_MASTER_KEY must have the master key. The storage is not restored.
     #[arg(long, conflicts_with_all = ["data_dir", "same_cluster", "addr", "account_id"])]
     pub(crate) config: Option<PathBuf>,
-    /// Only check all digests of the backup, and with --config that the key and the options fit it.
+    /// Only verify the backup's digests. With --config, also check that the master key and the
+    /// options match the backup.
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Keep the old cluster's id, after a disaster: its workers and gateways can be used again once
-    /// they are restarted. Its controllers must never run again. [default: a new id, which keeps
-    /// the two apart]
+    /// they are restarted. Its controllers must never run again. [default: a new id, so that nodes
+    /// of the old cluster cannot connect]
     #[arg(long)]
     pub(crate) same_cluster: bool,
-    /// HOST:PORT where other controllers will reach the restored one, which `hearth controller`
-    /// then runs. [default: loopback, for `hearth up`]
+    /// HOST:PORT at which other controllers will reach the restored one. Start it with `hearth
+    /// controller` afterwards. [default: loopback, for `hearth up`]
     #[arg(long)]
     pub(crate) addr: Option<String>,
-    /// Account of the root credentials of `hearth up`. [default: that of the backup]
+    /// Account of the root credentials of `hearth up`. [default: the backup's account]
     #[arg(long)]
     pub(crate) account_id: Option<String>,
 }
