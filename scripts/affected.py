@@ -76,7 +76,7 @@ def select_for(path, crates):
         return Selection(set(), {f"{E2E}/cluster/test_start_pages.py"})
     if path.startswith("tests/apps/"):
         return Selection(set(), {f"{E2E}/cloudformation/test_applications.py"})
-    if path.startswith(("docs/services/", "docs/operate/", "deploy/")):
+    if path.startswith(("docs/services/", "docs/operate/", "docs/reference/", "deploy/")):
         # Unit tests compare these with the tables of operations, the options and the metrics.
         return Selection({"package(=hearth-gateway)", "package(=hearth)"}, {f"{E2E}/cluster/test_monitoring.py"})
     if path.startswith(UNTESTED) or path.endswith(".md"):
