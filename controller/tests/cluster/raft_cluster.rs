@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use hearth_controller::raft::{
     Consensus, MAX_COMMAND_BYTES, Machine, MemberStatus, MembershipError, Options, Progress,
@@ -17,9 +16,6 @@ use tonic::transport::Server;
 
 use crate::raft_support::journal::{Journal, TIMEOUT, until};
 use crate::raft_support::{Cluster, propose_until_applied, started};
-
-/// The default of `request_timeout`. A proposal that waits in vain fails after this time.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_reach_every_node_from_any_node() {
@@ -111,14 +107,15 @@ async fn a_leader_without_a_majority_soon_takes_nothing_and_says_so() {
     // The outcome of this first command may be unknown, because the node may accept it before
     // noticing that it has lost its majority.
     node.propose("perhaps").await.unwrap_err();
-    let clock = started();
-    let error = node.propose("never").await.unwrap_err();
+    // The rejection must not come from the request's timeout, so the test would give up first.
+    let proposal = node.propose_idempotent_within("never", TIMEOUT * 2);
+    let result = tokio::time::timeout(TIMEOUT, proposal).await.unwrap();
+    let error = result.unwrap_err();
     let is_certain = matches!(
         error,
         ProposeError::NotLeader { .. } | ProposeError::Unavailable(_)
     );
     assert!(is_certain, "{error}");
-    assert!(clock.elapsed() < REQUEST_TIMEOUT, "{error}");
     cluster.shutdown().await;
 }
 

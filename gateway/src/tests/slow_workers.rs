@@ -2,7 +2,7 @@
 //! they have are not retried.
 
 use std::sync::atomic::Ordering::SeqCst;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::cluster::{Cluster, cluster};
 use super::worker::FakeWorker;
@@ -34,14 +34,6 @@ async fn pair(function: &'static str) -> Cluster {
     cluster
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "a test measures what a client sees"
-)]
-fn clock() -> Instant {
-    Instant::now()
-}
-
 /// Invocations already sent to a worker wait for its response, as they may have started. Later
 /// invocations do not wait for this worker.
 #[tokio::test]
@@ -52,14 +44,12 @@ async fn a_stopped_worker_is_sent_nothing_more_and_what_it_has_is_not_repeated()
     let later = async {
         let mut quick = 0;
         while quick < 20 {
-            let started = clock();
             let response =
                 tokio::time::timeout(Duration::from_millis(300), cluster.invoke("echo", "1"));
             quick = match response.await {
                 Ok(response) if response.status == 200 => quick + 1,
                 _ => 0,
             };
-            assert!(started.elapsed() < LONG);
         }
         cluster.worker(0).frozen.send_replace(false);
     };

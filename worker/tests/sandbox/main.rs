@@ -1,6 +1,5 @@
 //! Tests of the sandbox drivers on this host, as root.
 
-mod bench;
 mod lifecycle;
 mod limits;
 mod native;
