@@ -24,11 +24,11 @@ def now():
 
 
 class Load(Threads):
-    """So many clients that invoke one function without pause, until stopped; a throttled one waits for 20 ms."""
+    """So many clients that invoke one function without pause, until stopped; a throttled one waits for `backoff` seconds."""
 
-    def __init__(self, cluster, name, clients, sleep=0.2):
+    def __init__(self, cluster, name, clients, sleep=0.2, backoff=0.02):
         super().__init__()
-        self.cluster, self.name, self.sleep = cluster, name, sleep
+        self.cluster, self.name, self.sleep, self.backoff = cluster, name, sleep, backoff
         self.spans, self.throttles, self.errors = [], [], []
         self.threads = [threading.Thread(target=self.run, args=(n,), daemon=True) for n in range(clients)]
 
@@ -44,7 +44,7 @@ class Load(Threads):
                 found = self.throttles if error.response["Error"]["Code"] == "TooManyRequestsException" else self.errors
                 with self.lock:
                     found.append((now(), error.response.get("Reason", str(error))))
-                self.stopping.wait(0.02)
+                self.stopping.wait(self.backoff)
             except Exception as error:  # a lost worker: told by the test where it must not be
                 with self.lock:
                     self.errors.append((now(), repr(error)))
@@ -94,10 +94,10 @@ def holds(load, n, since):
     return now()
 
 
-def change_limit_under_load(cluster, name, timeout):
+def change_limit_under_load(cluster, name, timeout, **pace):
     """Lowers reserved concurrency from 8 to 2 and raises it again. Returns the seconds until each change applied."""
     client = timed(cluster, name, 2, timeout)
-    with Load(cluster, name, 12) as load:
+    with Load(cluster, name, 12, **pace) as load:
         reached(load, 2, now())
         # Sandboxes for all exist, so that what is measured is the limit and not the starts.
         first_raise = now()
@@ -124,12 +124,12 @@ def change_limit_under_load(cluster, name, timeout):
     return lowered, raised
 
 
-def kill_worker_under_load(cluster, name, timeout):
+def kill_worker_under_load(cluster, name, timeout, **pace):
     """Kills a worker while a function uses its reserved concurrency of 4. The limit must hold throughout, and be
     reached again after the restart. Returns the seconds that this took, and the most in flight while the worker was down."""
     timed(cluster, name, 4, timeout)
     worker = cluster.nodes("worker")[0]
-    with Load(cluster, name, 12) as load:
+    with Load(cluster, name, 12, **pace) as load:
         reached(load, 4, now())
         killed = now()
         cluster.kill(worker)

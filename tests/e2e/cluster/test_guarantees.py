@@ -10,6 +10,10 @@ from support.harness import Cluster, until
 
 FUNCTION_TIMEOUT = 300
 
+# Twelve clients still ask for more than each limit. Faster ones would spend the CPU on throttled requests, and on a busy
+# machine their short invocations would not overlap.
+PACE = {"sleep": 0.5, "backoff": 0.25}
+
 
 @pytest.fixture(scope="module")
 def seven_nodes(tmp_path_factory):
@@ -26,13 +30,13 @@ def healthy(seven_nodes):
 
 
 def test_reserved_concurrency_holds_across_nodes_and_follows_changes(healthy, name):
-    quotas.change_limit_under_load(healthy, name, FUNCTION_TIMEOUT)
+    quotas.change_limit_under_load(healthy, name, FUNCTION_TIMEOUT, **PACE)
 
 
 def test_a_restarted_worker_frees_its_share_of_reserved_concurrency(healthy, name):
     # If the share had to expire instead, that would take the worker's lease plus the function's timeout, which is
     # longer than the test waits.
-    quotas.kill_worker_under_load(healthy, name, FUNCTION_TIMEOUT)
+    quotas.kill_worker_under_load(healthy, name, FUNCTION_TIMEOUT, **PACE)
 
 
 def test_a_rolling_restart_fails_no_request(healthy):
