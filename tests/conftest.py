@@ -1,5 +1,6 @@
 """One cluster of one process for the API tests; the cluster tests start their own."""
 
+import gc
 import uuid
 
 import pytest
@@ -13,6 +14,17 @@ from support import harness, storage_role  # noqa: E402
 harness.Cluster = storage_role.selected_cluster()
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Each test process imports all test files. Garbage collection would take a third of that time, and free little."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
 def pytest_itemcollected(item):
     """Gives a test that is known to take long its time budget, which scripts/suites.py reads from the JUnit report."""
     if item.get_closest_marker("long"):
@@ -21,7 +33,8 @@ def pytest_itemcollected(item):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    """The tests of a file share it. One for the whole run would cost more: leftover sandboxes and pollers use CPU time."""
+    """The tests of a file share it. Files do not: starting and stopping a cluster costs less than one CPU second, and
+    the sandboxes and pollers that earlier files leave behind would cost more."""
     with harness.Cluster(tmp_path_factory.mktemp("one")) as cluster:
         yield cluster
 
