@@ -27,6 +27,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing::{error, info, warn};
 
 use crate::cli::RoleArgs;
+use crate::machine::ClusterSettings;
+use crate::machine::database::copies::CopiesMonitor;
 use crate::store_id::StoreBinding;
 use crate::trust::{self, CertificateRenewer, LocalNodeInfo};
 use crate::{cluster_key, credentials, master_key};
@@ -46,9 +48,10 @@ pub(crate) async fn controller(args: RoleArgs) -> anyhow::Result<()> {
     };
     check_format(&options.data_dir)?;
     if options.backup.storage_address.is_empty() {
-        let storage = crate::machine::ClusterSettings::storage_in(&options.machine_dir)?;
-        options.backup.storage_address = storage.unwrap_or_default();
+        let cluster = ClusterSettings::load_from(&options.machine_dir)?;
+        options.backup.storage_address = cluster.and_then(|one| one.storage).unwrap_or_default();
     }
+    let copies = CopiesMonitor::new(&options)?;
     let telemetry = begin("controller", options.node_id, &mut options.telemetry)?;
     let mut stop = pin!(stop_requested(args.tied));
     let starting = Box::pin(async {
@@ -71,6 +74,7 @@ pub(crate) async fn controller(args: RoleArgs) -> anyhow::Result<()> {
             bail!("the controller cannot continue: {reason}");
         }
         outcome = wait_for_stop_or_failure(stop, keeper, controller.failed()) => outcome,
+        never = Box::pin(copies.run(&controller)) => match never {},
     };
     // If all controllers stop together, leadership is not transferred, because the new leader would
     // stop too.

@@ -105,6 +105,10 @@ pub struct Controller {
     pub addr: SocketAddr,
     /// Address at which `/metrics`, `/healthz` and `/readyz` are served.
     pub admin_addr: SocketAddr,
+    /// The registry that `/metrics` serves.
+    pub metrics: Metrics,
+    /// The transport to storage nodes.
+    pub storage_net: SharedNet,
     consensus: Consensus<ReplicatedState>,
     messages: MessageLog,
     options: Box<Options>,
@@ -117,6 +121,12 @@ impl Controller {
     /// Returns the leader that this controller knows: node id and address.
     pub fn leader(&self) -> Option<(u64, String)> {
         self.consensus.leader()
+    }
+
+    /// Returns the number of controllers, with those that do not vote yet.
+    pub fn member_count(&self) -> usize {
+        let members = self.consensus.members();
+        members.voters.len() + members.learners.len()
     }
 
     /// Whether this controller leads.
@@ -287,7 +297,7 @@ pub async fn start_on(
     shutdown.spawn("tls", tls.clone().watch(shutdown.token()));
     AdminServer {
         health: health.clone(),
-        metrics: registry,
+        metrics: registry.clone(),
     }
     .spawn(admin_listener, &shutdown);
 
@@ -311,6 +321,8 @@ pub async fn start_on(
     Ok(Controller {
         addr,
         admin_addr,
+        metrics: registry,
+        storage_net: parts.storage_net,
         consensus,
         messages,
         options: Box::new(parts.options),

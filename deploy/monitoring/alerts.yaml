@@ -114,6 +114,13 @@ groups:
         annotations:
           summary: "An event source cannot be read."
           description: "The log of {{ $labels.instance }} names the source."
+      - alert: HearthDatabaseCopyMissing
+        expr: max(hearth_database_copies) < max(hearth_database_copies_expected)
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The database has only {{ $value }} working copies. Losing another one can stop S3, DynamoDB and Kinesis."
+          description: "Run `hearth doctor`, and see docs/operate/database.md."
       - alert: HearthBackupOverdue
         expr: >-
           time() - max(hearth_backup_last_success_timestamp_seconds)

@@ -116,6 +116,38 @@ def test_a_primary_that_is_stopped_does_not_wait_for_its_lease(release):
         assert writes.check() < 18
 
 
+def test_a_standby_that_missed_wal_copies_the_database_again(release):
+    primary = release.primary()
+    standby = next(name for pod in release.pods("postgres") if (name := pod["metadata"]["name"]) != primary)
+    shell = lambda pod, script: release.kubectl("exec", pod, "--", "sh", "-ec", script).stdout.strip()
+    sql = lambda pod, query: release.kubectl("exec", pod, "--", "psql", "-Atc", query).stdout.strip()
+    doctor = lambda: release.kubectl("exec", "hearth-controller-0", "--", "hearth", "doctor", check=False)
+    slot = f"FROM pg_replication_slots WHERE slot_name = '{standby.replace('-', '_')}'"
+    marker = "/var/lib/hearth/postgres/marker"
+    assert sql(primary, "SELECT pg_has_role('rewinder', 'pg_use_reserved_connections', 'usage')") == "t"
+    # A frozen startup process starts no new WAL receiver, so the standby is absent although its pod runs.
+    startup = sql(standby, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'")
+    receiver = sql(standby, "SELECT pid FROM pg_stat_wal_receiver")
+    shell(standby, f"touch {marker}; kill -STOP {startup}; kill {receiver}")
+    try:
+        until(lambda: sql(primary, f"SELECT active {slot}") == "f", "the standby is disconnected")
+        assert "2 of its 3 copies" in (report := doctor()).stdout and report.returncode == 1
+        needed = sql(primary, f"SELECT pg_walfile_name(restart_lsn + 16 * 1024 * 1024) {slot}")
+        # More than wal_keep_size.
+        for _ in range(12):
+            sql(primary, "SELECT pg_logical_emit_message(false, 'test', ''), pg_switch_wal()")
+        sql(primary, "CHECKPOINT")
+        sql(primary, f"SELECT pg_replication_slot_advance(slot_name, pg_current_wal_lsn()) {slot}")
+        sql(primary, "CHECKPOINT")
+        assert sql(primary, f"SELECT count(*) FROM pg_ls_waldir() WHERE name = '{needed}'") == "0"
+    finally:
+        shell(standby, f"kill -CONT {startup}")
+    until(lambda: "the primary has deleted WAL" in release.kubectl("logs", standby).stdout, "the copy begins")
+    until(lambda: "PostgreSQL has 3 copies" in doctor().stdout, "the standby replicates", timeout=300)
+    shell(standby, f"test ! -e {marker}")
+    release.rolled_out()
+
+
 @pytest.fixture
 def hard_anti_affinity(release):
     """Upgrades and restarts may have put two pods of a role on one node."""

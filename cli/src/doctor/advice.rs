@@ -32,7 +32,7 @@ impl Problem<'_> {
             Self::MixedReleases => "run `hearth upgrade` on each machine that `hearth nodes` shows with the older one".into(),
             Self::StorageDown => "run `hearth doctor` on that machine; if its data is lost, see docs/operate/backup.md".into(),
             Self::ObjectServerDown => "start that server, or correct `[objects]` in /etc/hearth/storage.toml".into(),
-            Self::MissingStandbys => "`patronictl list` names the missing machines (docs/operate/database.md). There, start `hearth-patroni`, and see `journalctl -u hearth-database`".into(),
+            Self::MissingStandbys => "`patronictl list` shows which machine is missing or not `streaming`. Start it. A standby that missed WAL copies the database again by itself, and `journalctl -u hearth-database` on its machine says what it is waiting for (docs/operate/database.md)".into(),
             Self::BackupsFail => "`journalctl -u hearth@controller` says why they fail; `hearth backup FILE` takes one now".into(),
         }
     }
@@ -67,7 +67,7 @@ impl Problem<'_> {
                 "start that server, or correct the values `storage.objects`".into()
             }
             Self::MissingStandbys => format!(
-                "`{kubectl} exec {name}-postgres-0 -- patronictl list` names the missing replicas; {}",
+                "`{kubectl} exec {name}-postgres-0 -- patronictl list` shows which replica is missing or not `streaming`; {}. A replica that missed WAL copies the database again by itself",
                 inspect("postgres")
             ),
             Self::BackupsFail => format!(

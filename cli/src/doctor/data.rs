@@ -1,40 +1,22 @@
 //! The checks of the data's safety: the copies of the storage's data, and the age of backups.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
-use hearth_aws_client::{Body, StorageNodeClient};
+use anyhow::Context as _;
 use hearth_controller::enrollment::machine_number;
 use hearth_core::control::NodeSummary;
 use hearth_node::tls::NodeRole;
 use hearth_proto::internal::v1 as pb;
-use serde::Deserialize;
 
 use super::{Problem, Report};
 use crate::context::ClusterContext;
 use crate::machine::DatabaseKind;
+use crate::machine::database::copies::{self, StorageStatus, StoreCopies};
 use crate::machine::probe::ControllerState;
 use crate::trust::operator;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
 /// The most gateways whose storage nodes are tried if the usual one fails.
 const ALTERNATIVES_MAX: usize = 3;
-
-/// A storage node's report about the places of its data.
-#[derive(Debug, Deserialize)]
-struct StorageStatus {
-    database: StoreCopies,
-    /// The reason why the S3 server with the contents of objects cannot be used.
-    object_server_problem: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-struct StoreCopies {
-    engine: String,
-    standbys: usize,
-    is_synchronous: bool,
-}
 
 pub(super) async fn check(
     report: &mut Report,
@@ -124,15 +106,7 @@ async fn query(context: &ClusterContext, address: &str) -> anyhow::Result<Storag
             (context.tls()?).net(&hearth_node::NodeEnv::system().net, NodeRole::Storage)
         }
     };
-    let client = StorageNodeClient::new(net, address, String::new());
-    let request = http::Request::get("http://storage/").body(Body::default())?;
-    let exchange = async {
-        let response = client.send("copies", request).await;
-        let response = response.map_err(|reason| anyhow!(reason))?;
-        anyhow::Ok(response.bytes().await?)
-    };
-    let body = tokio::time::timeout(TIMEOUT, exchange).await??;
-    Ok(serde_json::from_slice(&body)?)
+    copies::query(net, address).await
 }
 
 /// `expected` is the number of copies that the cluster runs itself.
@@ -154,9 +128,9 @@ fn check_copies(
             format!("{engine} needs a standby and has none, so requests wait and then fail"),
             repair,
         ),
-        _ if count < wanted => report.warn(
+        _ if count < wanted => report.fail(
             "storage",
-            format!("{engine} has {count} of its {wanted} copies"),
+            format!("{engine} has {count} of its {wanted} copies: a standby does not replicate"),
             repair,
         ),
         (1, _) if machines <= 1 => report.ok("storage", format!("{engine} has one copy")),
@@ -214,13 +188,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_copies_are_a_warning_unless_they_stop_writes() {
+    fn a_missing_copy_of_the_clusters_own_database_is_a_failure() {
         for (standbys, is_synchronous, machines, managed, expected) in [
             (0, false, 1, Some(1), Severity::Ok),
             (0, false, 3, None, Severity::Warning),
             (2, false, 3, None, Severity::Warning),
             (1, true, 3, None, Severity::Ok),
-            (1, true, 3, Some(3), Severity::Warning),
+            (1, true, 3, Some(3), Severity::Failure),
             (2, true, 5, Some(3), Severity::Ok),
             (0, true, 1, None, Severity::Failure),
         ] {

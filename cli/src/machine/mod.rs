@@ -107,14 +107,12 @@ pub(crate) struct LocalNode {
 }
 
 impl ClusterSettings {
-    /// Returns the address of the storage node from a controller's `machine_dir`, which may be
-    /// empty.
-    pub(crate) fn storage_in(machine_dir: &Path) -> anyhow::Result<Option<String>> {
+    /// Returns the settings in a controller's `machine_dir`, which may be empty.
+    pub(crate) fn load_from(machine_dir: &Path) -> anyhow::Result<Option<Self>> {
         if machine_dir.as_os_str().is_empty() {
             return Ok(None);
         }
-        let settings: Option<Self> = read_toml(&machine_dir.join(SETTINGS_FILE))?;
-        Ok(settings.and_then(|settings| settings.storage))
+        read_toml(&machine_dir.join(SETTINGS_FILE))
     }
 
     pub(crate) fn load() -> anyhow::Result<Self> {

@@ -76,6 +76,10 @@ async fn start(
     let controller = hearth_controller::start(options, node_env.clone())
         .await
         .context("starting the controller")?;
+    // There is no PostgreSQL, but every controller has the metrics that the alert rules name.
+    drop(crate::machine::database::copies::register_metrics(
+        &controller,
+    ));
     let options = configs::worker(args, cluster, node(Role::Worker)?)?;
     let keep_worker = role::worker_cert_renewer(&options, node_env).await?;
     let worker = role::start_worker(options, node_env).await?;

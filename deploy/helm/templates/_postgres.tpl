@@ -68,6 +68,7 @@ postgresql:
       "ssl_cert_file" "/etc/hearth/config/server.pem"
       "ssl_key_file" "/etc/hearth/config/server.key"
       "password_encryption" "scram-sha-256"
+      "reserved_connections" "5"
       "autovacuum_naptime" "5s"
       "tcp_keepalives_idle" "2"
       "tcp_keepalives_interval" "2"
@@ -106,6 +107,9 @@ postgresql:
   use_unix_socket: true
   use_unix_socket_repl: true
   basebackup: {checkpoint: fast}
+  # There is no archive. This tells the repair in start.sh which WAL segment a standby is waiting for.
+  recovery_conf:
+    restore_command: "case %f in *.history) ;; *) echo %f >/var/lib/hearth/requested-wal ;; esac; exit 1"
   authentication:
     superuser: {username: postgres}
     replication: {username: replicator, sslmode: verify-full, sslrootcert: /etc/hearth/config/ca.pem}

@@ -135,6 +135,7 @@ spec:
       env:
         - {name: PATH, value: "/usr/share/hearth/packs/postgres/root/usr/local/bin:/usr/local/bin:/usr/bin:/bin"}
         - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+        - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
         - {name: PGHOST, value: /tmp}
         - {name: PGPORT, value: "7632"}
         - {name: PGUSER, value: postgres}

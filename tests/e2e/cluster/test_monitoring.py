@@ -87,6 +87,24 @@ def test_every_rule_is_evaluated_and_the_cluster_has_a_leader(ask):
     )
 
 
+def test_a_missing_copy_of_the_database_fires_an_alert(tmp_path):
+    def case(copies, expected, alerts):
+        # The second controller's storage node is down, which alone is no reason for this alert.
+        values = {'copies{instance="a"}': copies, 'copies{instance="b"}': 0, "copies_expected": expected}
+        query = 'count(ALERTS{alertname="HearthDatabaseCopyMissing", alertstate="firing"}) or vector(0)'
+        return {
+            "interval": "1m",
+            "input_series": [{"series": f"hearth_database_{name}", "values": f"{n}x9"} for name, n in values.items()],
+            "promql_expr_test": [
+                {"expr": query, "eval_time": "6m", "exp_samples": [{"labels": "{}", "value": alerts}]}
+            ],
+        }
+
+    cases = [case(3, 3, alerts=0), case(2, 3, alerts=1), case(0, 3, alerts=1), case(0, 0, alerts=0)]
+    (tmp_path / "test.yaml").write_text(json.dumps({"rule_files": [str(FOLDER / "alerts.yaml")], "tests": cases}))
+    subprocess.run(["promtool", "test", "rules", tmp_path / "test.yaml"], check=True)
+
+
 def test_metrics_name_the_account_the_function_and_the_queue(cluster, client, name):
     def values(role, metric, **labels):
         return [value for node in cluster.nodes(role) for value in series(node, f"hearth_{metric}", **labels)]

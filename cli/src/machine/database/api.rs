@@ -1,6 +1,7 @@
 //! A client of the HTTP APIs of etcd and Patroni.
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
@@ -22,21 +23,26 @@ pub(super) struct Api {
     machines: Vec<IpAddr>,
 }
 
+/// Returns a client that trusts only `ca`. `certificate` is a file with a certificate and its key.
+pub(super) fn client(ca: &Path, certificate: Option<&Path>) -> anyhow::Result<Client> {
+    let read =
+        |path: &Path| std::fs::read(path).with_context(|| format!("reading {}", path.display()));
+    let mut client = Client::builder()
+        .no_proxy()
+        .http1_only()
+        .connect_timeout(CONNECT_LIMIT)
+        .timeout(REQUEST_LIMIT)
+        .tls_certs_only(Certificate::from_pem_bundle(&read(ca)?)?);
+    if let Some(certificate) = certificate {
+        client = client.identity(Identity::from_pem(&read(certificate)?)?);
+    }
+    Ok(client.build()?)
+}
+
 impl Api {
     pub(super) fn new(machines: &[IpAddr]) -> anyhow::Result<Self> {
-        let read = |name: &str| {
-            let path = config_path(name);
-            std::fs::read(&path).with_context(|| format!("reading {}", path.display()))
-        };
-        let client = Client::builder()
-            .no_proxy()
-            .http1_only()
-            .connect_timeout(CONNECT_LIMIT)
-            .timeout(REQUEST_LIMIT)
-            .tls_certs_only(Certificate::from_pem_bundle(&read(CA_FILE)?)?)
-            .identity(Identity::from_pem(&read(SERVER_FILE)?)?);
         Ok(Self {
-            client: client.build()?,
+            client: client(&config_path(CA_FILE), Some(&config_path(SERVER_FILE)))?,
             machines: machines.to_vec(),
         })
     }

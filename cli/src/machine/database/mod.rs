@@ -7,7 +7,9 @@
 
 mod api;
 mod certificate;
+pub(crate) mod copies;
 mod member;
+mod repair;
 mod rules;
 mod url;
 
@@ -23,6 +25,8 @@ use hearth_node::tls::NodeRole;
 use hearth_worker::runtimes::install::Installer;
 
 use self::member::Member;
+use self::repair::{RepairArgs, Standby};
+use self::rules::Host;
 pub(crate) use self::url::follow_members;
 pub(super) use self::url::{url_file, write_url};
 use super::{ClusterSettings, DatabaseKind, Machine, host, setup, systemd};
@@ -57,26 +61,48 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const READY_LIMIT_MS: u64 = 300_000;
 const CHANGE_LIMIT_MS: u64 = 90_000;
 
-#[derive(Clone, Copy, Debug, clap::Subcommand)]
+#[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum DatabaseCommand {
     /// Keep this machine's etcd, Patroni and certificate in line with the cluster. systemd runs it.
+    ///
+    /// It also copies the database again if this machine's standby needs WAL that is deleted.
     Maintain,
     /// Make this machine's copy the primary, after all other machines with a controller are lost.
     ///
     /// Restore the controller first. Writes that had not reached this copy are lost.
     Recover,
+    /// Copy the database again whenever this pod's standby needs deleted WAL. The Helm chart runs it.
+    #[command(hide = true)]
+    RepairStandby(RepairArgs),
 }
 
 pub(crate) async fn run(command: DatabaseCommand) -> anyhow::Result<()> {
+    match command {
+        DatabaseCommand::Maintain => {
+            let machine = database_machine()?;
+            let host = Host {
+                number: machine.number,
+                address: machine.address,
+            };
+            // The repair has its own loop, because it must also work without the controllers.
+            let repair = Box::pin(repair::run(|| Standby::on_machine(host)));
+            tokio::try_join!(Box::pin(maintain(&machine)), repair).map(drop)
+        }
+        DatabaseCommand::Recover => recover(&database_machine()?).await,
+        DatabaseCommand::RepairStandby(args) => {
+            Box::pin(repair::run(|| Standby::in_pod(&args))).await
+        }
+    }
+}
+
+/// Returns this machine, if it runs the database's servers.
+fn database_machine() -> anyhow::Result<Machine> {
     let machine = Machine::require()?;
     ensure!(
         runs_on(&machine, &ClusterSettings::load()?),
         "this machine runs no database: use one with a controller, in a cluster without --postgres"
     );
-    match command {
-        DatabaseCommand::Maintain => maintain(&machine).await,
-        DatabaseCommand::Recover => recover(&machine).await,
-    }
+    Ok(machine)
 }
 
 /// Whether a machine runs the database's servers.

@@ -58,6 +58,9 @@ postgresql:
   use_unix_socket: true
   use_unix_socket_repl: true
   basebackup: {checkpoint: fast}
+  # There is no archive. This tells `hearth database maintain` which WAL segment a standby is waiting for.
+  recovery_conf:
+    restore_command: "case %f in *.history) ;; *) echo %f >@DATA@/requested-wal ;; esac; exit 1"
   authentication:
     superuser:
       username: postgres
@@ -71,6 +74,8 @@ postgresql:
       <<: *tls
   parameters:
     unix_socket_directories: @DATA@
+    # Otherwise a process that is sending to a lost standby stays for 15 minutes. It counts as a copy, and can block checkpoints.
+    tcp_user_timeout: 30s
     ssl: "on"
     ssl_ca_file: @CONFIG@/ca.pem
     ssl_cert_file: @CONFIG@/server.pem
