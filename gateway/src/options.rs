@@ -272,12 +272,12 @@ impl DocumentedOptions for Options {
 const SAMPLE: &str = concat!(
     r#"# This node's number, unique in the cluster. Default 201.
 node_id = 201
-# The cluster this gateway belongs to; other clusters' nodes refuse it. Default "": whichever answers.
+# The cluster this gateway belongs to; nodes of other clusters reject it. Default "": the cluster of the controllers that respond.
 cluster_id = ""
 # Where AWS clients and gRPC clients connect. Default 127.0.0.1:9100; port 0 picks a free one.
 listen = "127.0.0.1:9100"
-# More addresses that serve the same. Clients that use AWS's host names connect to ports 443 and 80. Each port serves both HTTP and
-# HTTPS. Default none.
+# Additional addresses for the same APIs. Clients that use AWS's host names connect to ports 443 and 80. Each port serves both
+# HTTP and HTTPS. Default none.
 extra_listen = []
 # The domain of all URLs that the cluster generates; the same on all gateways. It and every name below it must lead to the cluster. A bare
 # name means HTTPS at this gateway's port. Behind a load balancer, give the URL: "https://hearth.example.com". Default "": URLs are under
@@ -327,8 +327,8 @@ build_public_layers = true
 placeholders = []
 # The directory of `hearth dev` and `hearth debug`. `hearth up` sets it.
 # development_dir = "/var/lib/hearth/cluster/development"
-# Whether policies have to allow requests at URLs of functions both lambda:InvokeFunctionUrl and lambda:InvokeFunction, as AWS demands of
-# URLs made since October 2025; else the first is enough. Default false.
+# Whether a request to a function URL needs the permission lambda:InvokeFunction as well as lambda:InvokeFunctionUrl, as AWS
+# requires for URLs created since October 2025. Default false.
 url_needs_invoke = false
 # The networks that requests to tenants' URLs may reach: HTTP integrations, token issuers, subscriptions and API destinations. An entry is
 # "public", "private" (all other addresses, including loopback) or a range such as "10.1.0.0/16". The ports of nodes, the private servers of
@@ -339,9 +339,9 @@ outbound_denied = []
 # Whether "private" is added to outbound_networks, and event source mappings may name any Kafka server. Default false.
 apis_reach_private = false
 # Token with which the server of endpoints.s3 reports writes that do not come through Hearth: its webhook sends them to
-# /_hearth/s3-events of a gateway. Default "": no reports are taken.
+# /_hearth/s3-events of a gateway. Default "": such reports are rejected.
 s3_events_token = ""
-# Longest time for a request's head. Default 10s.
+# Timeout for receiving a request's headers. Default 10s.
 header_timeout = "10s"
 # Longest silence within a request's body. Default 10s.
 body_idle_timeout = "10s"
@@ -362,7 +362,7 @@ control_timeout = "10s"
 drain_grace = "5s"
 # Time that requests in flight have to end at a shutdown, after that. Default 30s.
 shutdown_timeout = "30s"
-# Requests in flight; more are refused. Default 10000 requests.
+# Maximum number of requests in flight. More are rejected. Default 10000 requests.
 max_requests = 10000
 # Connections, including WebSockets. A further one replaces a connection of the address or account that has the most. Default 10000 connections.
 max_connections = 10000
@@ -403,10 +403,10 @@ enabled = true
 # oidc = { issuer = "https://login.example.com", client_id = "hearth", role_arn = "arn:aws:iam::000000000000:role/developer", scopes = "openid email profile", origins = [] }
 
 [iam]
-# Functions are made only with roles that there are and that trust Lambda. Default false: with any role.
+# Whether a function's role must exist and trust Lambda when the function is created. Default false: any role is accepted.
 enforce_roles = false
-# Address at which those who are to trust functions' identity tokens (OpenID Connect) reach a gateway, such as "https://lambda.example.com";
-# the same at all gateways and controllers. Default "": functions get no identity tokens.
+# The issuer of functions' identity tokens (OpenID Connect): the URL at which other services reach a gateway, such as
+# "https://lambda.example.com". Use the same value on all gateways and controllers. Default "": functions get no identity tokens.
 issuer = ""
 
 [events]
@@ -441,7 +441,7 @@ address = ""
 "#,
     hearth_oci_registry::registries_sample!(),
     r#"
-# TLS to controllers and workers; clients of the gateway are not concerned. A gateway without a data directory needs dir, or ca, cert and key.
+# TLS to controllers and workers. It does not affect clients. A gateway without a data directory needs dir, or ca, cert and key.
 [tls]
 "#,
     hearth_node::tls_sample!(),

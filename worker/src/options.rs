@@ -185,16 +185,16 @@ impl DocumentedOptions for Options {
 node_id = 1
 # Id of the cluster, as `hearth status` shows it.
 cluster_id = ""
-# Where gateways connect to; port 0 picks a free one.
+# The address to which gateways connect. Port 0 picks a free port.
 listen = "127.0.0.1:9120"
 # The address sent to gateways. The default is the listen address. If that is 0.0.0.0, it is the
 # local address from which the worker reaches the controllers.
 # advertise = "worker-1.example.com:9120"
 # Where /metrics, /healthz and /readyz are served.
 admin_listen = "127.0.0.1:9121"
-# Unpacked code and what must outlive a restart.
+# Directory for unpacked code, and for state that must survive a restart.
 data_dir = "/var/lib/hearth/worker"
-# Addresses of controllers, any of them.
+# host:port of one or more controllers.
 controllers = []
 # Where runtime packs are (`hearth runtime install`).
 runtimes_dir = "/var/lib/hearth/runtimes"
@@ -208,18 +208,18 @@ install_runtimes = false
 # A running sandbox is charged its measured peak plus a margin, and at least its limit divided by this ratio.
 # 1: always its limit (docs/operate/capacity.md).
 memory_overcommit = 16.0
-# Unpacked code kept beyond what is in use.
+# Disk space for unpacked code that is not in use.
 code_cache = "10GiB"
-# A sandbox that was idle for so long is stopped; sooner if memory is scarce, or if its function has others.
+# How long an idle sandbox is kept. It is stopped sooner if memory is scarce, or if its function has other sandboxes.
 idle_timeout = "4h"
 # Concurrent starts, by default two for each CPU; half as many on saturated CPUs. A function's first start may exceed it.
 # max_cold_starts = 8
 # Longest init phase; one that takes longer is run again within the first invocation. For provisioned concurrency it is 130s or the
 # function's timeout, if that is longer.
 init_timeout = "10s"
-# A sandbox that has waited for an event for so long is frozen until one comes; nothing runs between invocations.
+# How long a sandbox may be idle before it is frozen. Nothing runs in it until its next invocation.
 freeze_after = "50ms"
-# Work on a host without cgroups, where limits of memory and CPU are not enforced: for development.
+# Whether the worker may run on a host without cgroups, where memory and CPU limits are not enforced. For development only.
 allow_no_cgroups = false
 # With cgroup v2: true keeps sandboxes in the worker's own cgroup, so that its limits and metrics include them. That needs a container
 # or a systemd unit with Delegate=yes. `hearth init`, `hearth join` and the chart set it. false: they are below the root cgroup.
@@ -228,8 +228,8 @@ delegated_cgroup = false
 local_links = true
 # The value of AWS_REGION in functions.
 region = "us-east-1"
-# Without a controller for so long, reserved concurrency is not served; the same on all nodes.
-# Lower it here first, raise it on controllers first.
+# How long this worker serves reserved concurrency without contact to a controller. Use the same value on all nodes. To lower it,
+# change the workers first. To raise it, change the controllers first.
 lease = "30s"
 # The time that running invocations may continue after the worker gets a request to stop.
 drain_timeout = "30s"
@@ -242,7 +242,7 @@ sandbox = "native"
 # With reserved-for = "ID,ID", the worker runs only functions of these accounts (docs/operate/sandboxes.md).
 [labels]
 
-# OCI runtimes that make sandboxes too, by the name that a function's tag hearth:sandbox has (see docs/operate/sandboxes.md).
+# Additional OCI runtimes. A function selects one by name with its tag hearth:sandbox (see docs/operate/sandboxes.md).
 [oci]
 # [oci.runc]
 # program = "/usr/sbin/runc"
@@ -261,14 +261,16 @@ sandbox = "native"
 # The resources that are prepared in advance for cold starts
 # (docs/internals/adr/0016-sandboxes-are-prepared.md).
 [pools]
-# Sandboxes of one kind that are ready at most: empty ones of each runtime, and stems, which have loaded its client; 0: none.
+# Maximum number of prepared sandboxes of each kind. Each runtime has empty ones, and stem cells, which have already loaded the
+# runtime's client. 0: none.
 each = 4
-# Memory that all of them may take, MB, of what no function has; by default 2 % of the memory offered, at most 512.
+# Memory for all prepared sandboxes, in MB, taken from what functions do not use. By default it is 2 % of the memory offered, at
+# most 512.
 # memory_mib = 256
 
 # The snapshots of versions with SnapStart (docs/services/snapstart.md).
 [snapshots]
-# Whether this worker takes any. Without them, such versions start normally and still run their hooks.
+# Whether this worker takes snapshots. Without them, such versions start normally and still run their hooks.
 enabled = true
 # Space for encrypted snapshots in data_dir. The least recently used ones are removed first.
 max_size = "10GiB"
@@ -278,20 +280,21 @@ max_size = "10GiB"
 # The storage of function output, for `aws logs` and similar tools (docs/services/logs.md). It is in the
 # folder logs of data_dir.
 [logs]
-# Whether anything is kept.
+# Whether logs are stored.
 enabled = true
-# Space for it on disk; the oldest goes for new.
+# Disk space for logs. When it is full, the oldest logs are deleted.
 max_size = "1GiB"
-# Memory for what is known of it, some 160 bytes for each sandbox in each file; the oldest goes for new when this is full, too.
+# Memory for the index of the logs, which needs about 160 bytes for each sandbox in each file. When it is full, the oldest logs
+# are deleted.
 max_index = "64MiB"
 
 # Metrics of functions, services and clients, in metrics.sqlite of data_dir, for `aws cloudwatch` and alarms.
 [metrics]
-# Whether this worker keeps any; others keep what clients send then.
+# Whether this worker stores metrics. If it does not, other workers store those that clients send.
 enabled = true
-# Space for them on disk; the oldest days go for new values.
+# Disk space for metrics. When it is full, the oldest days are deleted.
 max_size = "1GiB"
-# Days for which they are kept.
+# Days for which metrics are kept.
 days = 15
 
 # The network of functions.
@@ -309,7 +312,7 @@ days = 15
 "#,
         hearth_node::tls_sample!(),
         r#"
-# How gateways are served.
+# The server for calls from gateways.
 [server]
 keep_alive_interval = "1s"
 keep_alive_timeout = "2s"

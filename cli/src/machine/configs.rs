@@ -17,7 +17,7 @@ const WORKER_PORT: u16 = 7500;
 pub(super) const STORAGE_PORT: u16 = 7600;
 /// The ports of `/metrics` and `/readyz` of controllers, workers, storage and gateways.
 const ADMIN_PORTS: [u16; 4] = [7480, 7580, 7680, 9180];
-/// The memory that the other roles of a machine need, in MiB (docs/operate/operations.md).
+/// The memory that the other roles of a machine need, in MiB (docs/operate/sizing.md).
 const OTHER_ROLES_MIB: u64 = 5 << 10;
 /// Options that differ between machines or tie them together, so `--options` must not set them.
 const FIXED_OPTIONS: [&str; 10] = [

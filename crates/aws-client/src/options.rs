@@ -91,8 +91,8 @@ impl Default for EndpointOptions {
 #[macro_export]
 macro_rules! endpoints_sample {
     () => {
-        r#"# Services that are notified of the end of event invocations, as destinations and dead-letter queues: AWS's, or servers that speak as they do.
-# Each is asked at its url alone, whatever region an ARN names. Queues:
+        r#"# Each table under endpoints connects Hearth to an external server for one service: AWS's own, or a compatible one. Requests
+# always go to its url, whatever region an ARN names. This table is for queues.
 [endpoints.sqs]
 # http://host:port or https://host. Default "": nothing is sent to the service.
 url = ""
@@ -103,7 +103,8 @@ region = ""
 # Key that requests are signed with, and its secret. Default "": they are not signed.
 access_key_id = ""
 secret_access_key = ""
-# Whether what functions send is signed with credentials of their roles, from endpoints.sts, instead of the key. Default false.
+# Whether requests on behalf of functions are signed with credentials of their roles, from endpoints.sts, instead of the key.
+# Default false.
 as_role = false
 # Longest time for one attempt of a call, of which there are up to three. Default 5s.
 timeout = "5s"

@@ -58,11 +58,11 @@ impl Default for RegistryOptions {
 #[macro_export]
 macro_rules! registries_sample {
     () => {
-        r#"# Registries that functions of container images may name, host or host:port. Default none: any.
+        r#"# Registries from which functions may use images, as host or host:port. Default none: any.
 allow = []
-# Registries, and their token servers, that are asked over plain HTTP; all others over HTTPS. Default none.
+# Registries, and their token servers, that are accessed over plain HTTP instead of HTTPS. Default none.
 plain_http = []
-# PEM file of CAs that sign registries' certificates, besides the system's; read anew when it is replaced. Default "": none.
+# PEM file of CAs that sign registries' certificates, besides the system's; read again when it is replaced. Default "": none.
 ca = ""
 # File with credentials, in the format of Docker's config.json ("auths"). It is read at each pull, so that it may be replaced
 # while the node runs. Default "": none.
@@ -76,7 +76,7 @@ ecr_login = ""
 # Longest silence of a registry. Default 30s.
 timeout = "30s"
 
-# Registries that are asked before another one, for the same repositories. Default none.
+# Mirrors, which are tried before the registry itself. Default none.
 [registries.mirrors]
 # "registry.example.com" = ["mirror.example.com:5000"]
 "#

@@ -122,8 +122,9 @@ impl DocumentedOptions for NetworkOptions {
 #[macro_export]
 macro_rules! network_sample {
     () => {
-        r#"# "egress": functions reach out through this host, or the worker does not start. "isolated": loopback alone. "auto": they reach
-# out if this host lets them (root, nftables, veth), else a warning says why not.
+        r#"# "egress": functions reach the network through this host, and the worker does not start if that is impossible. "isolated":
+# functions have only loopback. "auto": like egress if the host supports it (root, nftables, veth), and otherwise isolated, with a
+# warning.
 mode = "auto"
 # Name servers, IPv4. Empty: those that the host has when the worker starts.
 dns = []
@@ -136,7 +137,7 @@ allow = []
 # The destinations that functions may not reach. List here the networks of the cluster's nodes and
 # the management networks.
 deny = []
-# Most bytes a second of one sandbox, each way; beyond it packets are dropped.
+# Maximum bytes a second for one sandbox, in each direction. Packets beyond that are dropped.
 bandwidth = "75MiB"
 # The value of AWS_ENDPOINT_URL in functions. "auto" is an address inside the sandbox. The worker relays its connections to a gateway.
 # "off" leaves the variable out, and AWS's host names then lead to AWS. Another value is a URL, such as "https://lambda.example.com".

@@ -73,7 +73,7 @@ keep_alive_timeout = "2s"
 stream_window = "4MiB"
 # Bytes a peer may send on all calls of a connection before it must wait.
 connection_window = "16MiB"
-# Largest message sent or taken.
+# Largest message that can be sent or received.
 max_message_size = "8MiB"
 "#;
 }

@@ -74,7 +74,7 @@ impl DocumentedOptions for ServerOptions {
 keep_alive_interval = "1s"
 # A caller that does not answer a ping by then is cut off.
 keep_alive_timeout = "2s"
-# Connections at a time; more wait in the kernel's queue. A controller has one of each node.
+# Maximum number of connections. More wait in the kernel's queue. A controller has a connection from each node.
 max_connections = 8192
 # Calls running at a time on one connection; more wait in the caller.
 max_streams_per_connection = 1024
@@ -82,7 +82,7 @@ max_streams_per_connection = 1024
 stream_window = "4MiB"
 # Bytes a caller may send on all calls of a connection before it must wait.
 connection_window = "16MiB"
-# Largest message sent or taken.
+# Largest message that can be sent or received.
 max_message_size = "8MiB"
 "#;
 }

@@ -160,27 +160,28 @@ impl TlsOptions {
 #[macro_export]
 macro_rules! tls_sample {
     () => {
-        r#"# "on": TLS between nodes, or no start. "off": plaintext, for development. "auto": TLS with a certificate or a join token; without
-# either plaintext, on loopback addresses alone.
+        r#"# "on": the node does not start without TLS. "off": plaintext, for development. "auto": TLS if there is a certificate or a join
+# token, and otherwise plaintext, which is allowed only on loopback addresses.
 mode = "auto"
 # Directory of ca.pem and node.pem (certificate and key), written when the node joins and at each renewal. Empty: tls in the data directory.
 dir = ""
 # Certificates of the CAs to trust, one or several. Empty: ca.pem in dir.
 ca = ""
-# This node's certificate, with the intermediate ones. Empty: node.pem in dir. A file named here is the operator's to replace; it is
-# taken up without a restart.
+# This node's certificate, with any intermediate certificates. Empty: node.pem in dir. If you name a file, you have to renew it
+# yourself. It is reloaded without a restart.
 cert = ""
 # Its private key. Empty: node.pem in dir.
 key = ""
 # File with a join token (hearth token create), used when there is no certificate yet.
 join_token_file = ""
-# Controllers alone: host:port of controllers of the running cluster, asked for this one's certificate. Empty: its peers.
+# Controllers only: host:port of running controllers from which this one requests its certificate. Empty: its peers.
 join_at = []
-# Controllers alone: private key of one of the CAs, which signs for nodes that join and renew. Empty: this controller signs nothing.
+# Controllers only: private key of one of the CAs, which signs for nodes that join and renew. Empty: this controller signs
+# nothing.
 ca_key = ""
-# Controllers alone: lifetime of the certificates it signs.
+# Controllers only: lifetime of the certificates it signs.
 certificate_life = "30d"
-# How often changed files and changes of the cluster's trust are looked for.
+# Interval between checks for changed files, and for changes to the CAs that the cluster trusts.
 check_every = "10s"
 "#
     };

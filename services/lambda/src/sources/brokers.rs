@@ -26,11 +26,11 @@ pub struct BrokerOptions {
 #[macro_export]
 macro_rules! brokers_sample {
     () => {
-        r#"# Message brokers as event sources. A key is the ARN of a broker of Amazon MQ or of a cluster of Amazon MSK, its name, or the beginning
-# of ARNs with a "*". The value says where the RabbitMQ or the Apache Kafka is that takes its place, and which file has the certificates
-# (PEM) of its CAs. A name is for all accounts, each with an ARN of its own. Default none: such mappings are stored, and nothing is read.
-# Self-managed clusters of Kafka are read at the servers that mappings name: at all if apis_reach_private is true, else at those that are
-# keys here. All gateways need the same table.
+        r#"# Message brokers as event sources. A key is the ARN of a broker of Amazon MQ or of a cluster of Amazon MSK, its name, or the
+# beginning of ARNs with a "*". The value has the address of the RabbitMQ or Apache Kafka server that replaces it, and a PEM file
+# with that server's CAs. A name applies to all accounts, each with its own ARN. Default none: such mappings are stored, and
+# nothing is read. A mapping for self-managed Kafka may name only servers that are keys here, unless apis_reach_private is true.
+# All gateways need the same table.
 [brokers]
 # "arn:aws:mq:*" = { address = "amqps://rabbit.example:5671", ca = "/etc/hearth/rabbit-ca.pem" }
 # "orders" = { address = "kafka-1.example:9092,kafka-2.example:9092" }
