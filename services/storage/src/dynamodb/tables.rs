@@ -155,7 +155,10 @@ pub(super) fn change(request: &Request, tx: &Transaction<'_>) -> Result<String> 
     let mut table = old.map_or_else(|| create(request, tx, &evaluator), Ok)?;
     if operation != "DeleteTable" {
         table.metadata = evaluator.metadata(name)?;
-        throughput::record(&mut table.throughput, &request.input);
+        // The permission to tag a table, for example, must not change its throughput.
+        if matches!(operation, "CreateTable" | "UpdateTable") {
+            throughput::record(&mut table.throughput, &request.input);
+        }
         follow_definition(request, tx, &mut table)?;
         table.save(tx)?;
     }

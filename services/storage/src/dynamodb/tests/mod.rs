@@ -167,7 +167,21 @@ on_both_engines!(
     pages_end_after_a_megabyte_and_keys_may_have_their_full_size,
     an_account_at_its_quota_can_delete_and_write_again,
     no_operation_reaches_the_table_of_another_account,
+    tagging_a_table_does_not_change_its_throughput,
 );
+
+async fn tagging_a_table_does_not_change_its_throughput(database: &TestDatabase) {
+    let server = Server::start(database).await;
+    let arn = server.create(json!({})).await["TableArn"].take();
+    let described = server.call("DescribeTable", json!({})).await;
+    let input = json!({
+        "ResourceArn": arn,
+        "Tags": [{ "Key": "a", "Value": "b" }],
+        "WarmThroughput": { "ReadUnitsPerSecond": 99_999 },
+    });
+    server.call("TagResource", input).await;
+    assert_eq!(server.call("DescribeTable", json!({})).await, described);
+}
 
 async fn no_operation_reaches_the_table_of_another_account(database: &TestDatabase) {
     let blue = Server::start(database).await;
