@@ -31,6 +31,9 @@ unavailable() {
 has() { command -v "$1" >/dev/null; }
 is_debian() { grep -qsx 'ID=debian' /etc/os-release; }
 
+# Debian 12 has Node.js 18, which is too old for the console's build, CDK and the SDK for JavaScript.
+has_new_node() { has npm && printf '%s\n' v20.19 "$(node --version)" | sort -V -C; }
+
 # Asks for sudo's password now, and keeps it valid until this script exits, so that scripts/as-root never asks after a long build.
 authorize_sudo() {
   [ "$(id -u)" != 0 ] && [ -z "${is_sudo_authorized-}" ] || return 0

@@ -8,17 +8,21 @@
 # The tests mostly wait, so one more runs at a time than there are cores. The clusters of an end-to-end test need up to 4 GB.
 TEST_JOBS=${TEST_JOBS:-$(awk -v jobs=$((JOBS + 1)) '/^MemTotal:/ { fit = $2 < 12e6 ? 3 : int($2 / 4e6); print (fit < jobs ? fit : jobs) }' /proc/meminfo)}
 
+# These exist only where the machine's own programs are missing or too old.
+PATH=$PWD/target/tools/node-22/bin:$PATH:$PWD/target/tools/go/bin
+
 skipped() { echo "$*" >>"$RESULTS/skipped"; }
 junit_option() { echo "--junitxml=$(mktemp -u "$RESULTS/pytest-XXXX.xml")"; }
 pytest() { run_python -m pytest -q "$(junit_option)" "$@"; }
 
-# Installs SAM CLI, CDK and Terraform. Debian 12 has no Terraform, so without micromamba its tests report that they are skipped.
+# Installs SAM CLI, CDK and Terraform. Without micromamba, Debian 12 can run neither CDK nor Terraform, and their tests are skipped.
 install_deployment_tools() {
-  has npm || run scripts/setup --packages npm
   if has micromamba; then
+    has_new_node || run scripts/tool node-22 --install
     run scripts/tool terraform --install
     [ -n "${HEARTH_TERRAFORM_PROVIDER-}" ] || run scripts/tool terraform-provider-aws --install
   fi
+  has npm || run scripts/setup --packages npm
   PYTHONPATH=tests run_python -m support.tools
 }
 
@@ -90,14 +94,13 @@ runtime_tests() {
 }
 
 upgrade_tests() {
-  if [ -n "${HEARTH_OLD-}" ]; then
-    pytest -s tests/e2e/cluster/test_upgrade.py
-  # Each release commits its golden data.
-  elif find tests/e2e/cluster/golden -name '*.tar.xz' ! -name "$VERSION.tar.xz" | grep -q .; then
-    unavailable "This suite needs HEARTH_OLD=file: the executable of the last release."
-  else
-    skipped "there is no release before $VERSION to upgrade from. HEARTH_OLD=file names another build"
+  if [ -z "${HEARTH_OLD-}" ]; then
+    # Each release commits its golden data.
+    [ -z "$(find tests/e2e/cluster/golden -name '*.tar.xz' ! -name "$VERSION.tar.xz")" ] ||
+      unavailable "This suite needs HEARTH_OLD=file: the executable of the last release."
+    skipped "mixed versions: there is no release before $VERSION, so the executable replaced itself"
   fi
+  HEARTH_OLD=${HEARTH_OLD:-$HEARTH} pytest -s tests/e2e/cluster/test_upgrade.py
 }
 
 # Builds a part of the release into SCRATCH. The executable of a debug build loses its symbols, which would only be copied around.
@@ -129,5 +132,5 @@ dist_tests() {
 cgroup_v2_tests() {
   local program
   program=$(run cargo test --locked --workspace --test sandbox --no-run 2>&1 | tee /dev/stderr | sed -n 's/^ *Executable .*(\(.*\))$/\1/p')
-  run scripts/v2/run "${V2_SECONDS:-1200}" scripts/v2/tests "$(realpath "$program")"
+  run scripts/as-root scripts/v2/run "${V2_SECONDS:-1200}" scripts/v2/tests "$(realpath "$program")"
 }

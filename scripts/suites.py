@@ -37,6 +37,7 @@ class Need:
     tools: list[str] = ()
     setup: str = ""
     runtimes: list[str] = ()
+    inputs: list[str] = ()
     sources: bool = False
 
 
@@ -77,6 +78,8 @@ class SuiteResult:
     seconds: int
     # The commit of the tests. A tier that resumes may have results of several.
     commit: str
+    # The digest of the other files that the suite has tested.
+    inputs: str
 
 
 def load(text):
@@ -192,11 +195,23 @@ def prepare(suites, profile):
         sys.exit("Something that the tests need could not be installed: see the lines with [setup].")
 
 
+def inputs_digest(suite):
+    paths = [ROOT / path for path in needed([suite], "inputs")]
+    files = sorted(file for path in paths for file in [path, *path.rglob("*")] if file.is_file())
+    return hashlib.sha256(b"".join(bytes(file) + file.read_bytes() for file in files)).hexdigest()
+
+
+def has_passed(suite, folder):
+    """Whether the result in `folder` is a pass, with the inputs as they are now."""
+    result = stored_result(folder)
+    return result.status == "passed" and result.inputs == inputs_digest(suite)
+
+
 def run_suite(suite, folder, label, has_deadline):
     """Runs a suite, and stores its result in `folder`."""
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
-    start = time.monotonic()
+    start, inputs = time.monotonic(), inputs_digest(suite)
     commands = suite.run
     if missing := missing_requirements(suite):
         commands = shlex.join(["unavailable", f"This suite needs {' and '.join(missing)}."])
@@ -213,13 +228,13 @@ def run_suite(suite, folder, label, has_deadline):
 
     status = {0: "passed", UNAVAILABLE: "not run"}.get(code, "FAILED")
     commit = subprocess.run(["git", "describe", "--always", "--dirty"], capture_output=True, text=True).stdout.strip()
-    result = SuiteResult(status, round(time.monotonic() - start), commit)
+    result = SuiteResult(status, round(time.monotonic() - start), commit, inputs)
     (folder / "result.json").write_text(json.dumps(dataclasses.asdict(result)))
 
 
 def stored_result(folder):
     file = folder / "result.json"
-    return SuiteResult(**json.loads(file.read_text())) if file.exists() else SuiteResult("not run", 0, "")
+    return SuiteResult(**json.loads(file.read_text())) if file.exists() else SuiteResult("not run", 0, "", "")
 
 
 def report(suites, folder, heading):
@@ -265,9 +280,8 @@ def run(suites, name, tier, start):
     folder = ROOT / "target/test-results" / (f"{name}-{digest[:12]}" if resumes else name)
     if not resumes:
         shutil.rmtree(folder, ignore_errors=True)
-    has_passed = lambda suite: stored_result(folder / suite.name).status == "passed"
 
-    alone, shared = schedule([suite for suite in suites if not has_passed(suite)])
+    alone, shared = schedule([suite for suite in suites if not has_passed(suite, folder / suite.name)])
     for suite in alone:
         run_suite(suite, folder / suite.name, None, tier is not None)
     pool = concurrent.futures.ThreadPoolExecutor(LANES)
@@ -282,7 +296,7 @@ def run(suites, name, tier, start):
         f"This run took {(time.monotonic() - start) / 60:.1f} minutes, of which {preparation_minutes:.1f} built and installed."
     )
     print(f"\n{report(suites, folder, heading)}\nThe logs and the time of each test are in {folder.relative_to(ROOT)}.")
-    return all(map(has_passed, suites))
+    return all(has_passed(suite, folder / suite.name) for suite in suites)
 
 
 def main(arguments):

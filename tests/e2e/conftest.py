@@ -29,13 +29,14 @@ def same_month():
 
 
 @pytest.fixture(scope="module")
-def javascript():
+def javascript(request):
     """A folder with the programs and the packages that they import: those are looked for beside them alone."""
     needed("node", "npm")
     version = run(["node", "--version"], 60).strip()
     if int(version.lstrip("v").split(".")[0]) < NODE:
         pytest.skip(f"node {version}, and the SDK asks for {NODE}")
-    out = OUT / "js"
+    # Each module has its own folder, because `npm ci` empties it and suites run side by side.
+    out = OUT / f"js-{request.path.stem}"
     out.mkdir(parents=True, exist_ok=True)
     lock = (SOURCES / "js" / "package-lock.json").read_bytes()
     stamp = out / ".installed"

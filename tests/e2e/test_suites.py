@@ -70,6 +70,16 @@ def test_the_report_has_each_result_and_names_slow_and_skipped_tests(tmp_path):
     assert len((tmp_path / "times.tsv").read_text().splitlines()) == 1 + 5
 
 
+def test_a_pass_no_longer_counts_after_a_shipped_file_has_changed(tmp_path):
+    (tmp_path / "chart").mkdir()
+    (tmp_path / "chart/values").write_text("one")
+    packaged = suite("packaged", needs=[runner["Need"](inputs=[tmp_path / "chart"])])
+    runner["run_suite"](packaged, tmp_path / "results", label=None, has_deadline=False)
+    assert runner["has_passed"](packaged, tmp_path / "results")
+    (tmp_path / "chart/values").write_text("two")
+    assert not runner["has_passed"](packaged, tmp_path / "results")
+
+
 @pytest.mark.parametrize(("name", "variables"), [("nothing", {}), ("e2e", {"HEARTH": "/none"}), ("apps", {})])
 def test_a_wrong_request_fails_before_the_build_with_one_line(name, variables):
     done = subprocess.run([sys.executable, ROOT / "scripts/suites.py", name], env=variables, capture_output=True)

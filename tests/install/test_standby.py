@@ -1,4 +1,4 @@
-"""Standbys that miss WAL, in a cluster of three machines: `make test SUITE=install`.
+"""Standbys that miss WAL, in a cluster of three machines: `make test SUITE=standby`.
 
 The tests run in order on one cluster. Patroni keeps the slot of an absent member for 10 s here, and not for 10 minutes."""
 
