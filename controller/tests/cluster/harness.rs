@@ -27,6 +27,7 @@ use parking_lot::Mutex;
 use pb::put_blob_request::Part;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Runtime;
+use tokio::time::Instant;
 
 /// Timeout of a step. It is longer than any step of a test takes, two elections included, on a busy
 /// machine.
@@ -145,7 +146,27 @@ impl Cluster {
         for byte in CODES {
             cluster.put_code(leader, byte).await;
         }
+        // A cluster tolerates a lost controller only once it is ready. Before that, the leader may
+        // be the only one that knows the members of a message group.
+        if size > 1 {
+            for id in 1..=size {
+                cluster.readiness(id, "HTTP/1.1 200").await;
+            }
+        }
         cluster
+    }
+
+    /// Returns a controller's `/readyz` page, once it contains the expected text.
+    pub(crate) async fn readiness(&self, id: u64, expected: &str) -> String {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let page = self.admin_page(id, "/readyz").await;
+            if page.contains(expected) {
+                return page;
+            }
+            assert!(Instant::now() < deadline, "no {expected:?} in {page}");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
     }
 
     /// Starts a controller, reusing its data directory if it has run before. If `first` is false,

@@ -62,15 +62,6 @@ async fn the_last_controller_says_so_right_after_the_leader_was_removed() {
     assert!(message.contains("last controller"), "{message}");
 }
 
-/// Returns a controller's readiness, once it contains the expected text.
-async fn readiness(cluster: &Cluster, id: u64, expected: &str) -> String {
-    until(expected, async || {
-        let page = cluster.admin_page(id, "/readyz").await;
-        page.contains(expected).then_some(page)
-    })
-    .await
-}
-
 /// The CLI command that added the learner has exited, and so has the leader that accepted it. The
 /// next leader must complete the promotion by itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -105,14 +96,14 @@ async fn a_learner_is_not_ready_and_the_next_leader_lets_it_vote() {
         members = cluster.add(leader, 4) => panic!("{members:?}"),
         () = is_learner => {}
     }
-    let page = readiness(&cluster, 4, "a learner").await;
+    let page = cluster.readiness(4, "a learner").await;
     assert!(page.starts_with("HTTP/1.1 503"), "{page}");
 
     cluster.kill(leader);
     for copy in &copies {
         fs::rename(aside(copy), copy).unwrap();
     }
-    let page = readiness(&cluster, 4, "HTTP/1.1 200").await;
+    let page = cluster.readiness(4, "HTTP/1.1 200").await;
     assert!(page.contains("votes"), "{page}");
     let other = cluster.leader().await;
     let members = cluster.add(other, 4).await;

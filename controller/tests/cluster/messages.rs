@@ -218,8 +218,8 @@ async fn a_settled_message_is_known_and_its_lease_is_over() {
 async fn groups_are_formed_without_the_first_controller() {
     let mut cluster = Cluster::start(3).await;
     cluster.kill(1);
-    // Delete the groups' data on the other controllers, because the first one may have started to
-    // form the groups before it was killed.
+    // Delete the groups' data on the other controllers, as if the first one had been killed before
+    // it formed them.
     for id in [2, 3] {
         cluster.stop(id).await;
         cluster.delete_groups(id);
