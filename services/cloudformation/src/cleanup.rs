@@ -221,7 +221,8 @@ impl OperationRun<'_> {
             properties: Map::new(),
             changed: BTreeSet::new(),
             before: Some(&physical),
-            may_exist: false,
+            is_name_free: false,
+            is_in_doubt: false.into(),
             partial: Mutex::default(),
         };
         self.attempt(&job, kind.handlers.delete).await

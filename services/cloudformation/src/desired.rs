@@ -83,7 +83,8 @@ impl OperationRun<'_> {
             properties: desired.clone(),
             changed: Default::default(),
             before: None,
-            may_exist: false,
+            is_name_free: false,
+            is_in_doubt: false.into(),
             partial: Default::default(),
         };
         let exists = match change.kind.actual_state(&job).await {

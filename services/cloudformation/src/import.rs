@@ -45,23 +45,25 @@ fn identifier(schema: &Schema, properties: &Map<String, Value>) -> Map<String, V
     provided.filter(|(_, value)| !value.is_null()).collect()
 }
 
-/// The resource types whose creation may go unrecorded if the gateway dies in the middle of it. For
-/// all other types, the journal records what was created.
-const CLAIMED: [&str; 4] = [
-    "AWS::DynamoDB::Table",
-    "AWS::Kinesis::Stream",
-    "AWS::Lambda::Function",
-    "AWS::S3::Bucket",
-];
-
-/// Whether no resource has the name that a template gives to a new one.
+/// Whether no resource has the name that a template gives to a new one. Only the types whose
+/// creation may go unrecorded are looked up. For all others, the journal records what was created.
 pub(crate) async fn is_free(cx: &Context, kind: &str, properties: &Map<String, Value>) -> bool {
-    let claimed = importable(cx, kind).filter(|_| CLAIMED.contains(&kind));
-    let Some(of) = claimed else {
+    let (kind, names): (&str, &[&str]) = match kind {
+        "AWS::DynamoDB::GlobalTable" | "AWS::DynamoDB::Table" => {
+            ("AWS::DynamoDB::Table", &["TableName"])
+        }
+        "AWS::Kinesis::Stream" => (kind, &["Name"]),
+        "AWS::Kinesis::StreamConsumer" => (kind, &["StreamARN", "ConsumerName"]),
+        "AWS::Lambda::Function" => (kind, &["FunctionName"]),
+        "AWS::S3::Bucket" => (kind, &["BucketName"]),
+        _ => return false,
+    };
+    let Some(of) = importable(cx, kind) else {
         return false;
     };
-    let identifier = identifier(&of.schema, properties);
-    !identifier.is_empty() && matches!(of.read(cx, &identifier).await, Ok(None))
+    let mut identifier = properties.clone();
+    identifier.retain(|name, value| names.contains(&name.as_str()) && !value.is_null());
+    identifier.len() == names.len() && matches!(of.read(cx, &identifier).await, Ok(None))
 }
 
 /// Checks that no new resource of a change set exists already under the name in the template.

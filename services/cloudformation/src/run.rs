@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -415,7 +415,8 @@ impl OperationRun<'_> {
             properties: desired,
             changed,
             before,
-            may_exist: change.is_interrupted && change.resource.is_name_free,
+            is_name_free: change.resource.is_name_free,
+            is_in_doubt: change.is_interrupted.into(),
             partial: Mutex::default(),
         };
         let act = match self.import(change) {
@@ -465,6 +466,9 @@ impl OperationRun<'_> {
             match act(job).await {
                 // Do not retry status 501, which means that the server lacks the feature.
                 Err(failure) if failure.is_retryable() && failure.status != 501 => {
+                    if failure.status >= 500 {
+                        job.is_in_doubt.store(true, Ordering::Relaxed);
+                    }
                     self.cx.platform.wait(BACKOFF.delay(earlier)).await;
                     if let Some(journal) = &job.cx.journal {
                         self.cx.undo(journal).await?;

@@ -206,7 +206,7 @@ async fn create_rule(
     }
     let mut added = authorize(job, &group, direction, &rule).await?;
     if added.is_none() {
-        if !job.may_exist {
+        if !job.may_exist() {
             let text = format!("The specified rule already exists in the security group {group}.");
             return Err(CallError::new("InvalidPermission.Duplicate", text, 400));
         }

@@ -79,6 +79,7 @@ async fn as_table(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> 
         properties: regional_properties(&job.properties, &job.cx.region)?,
         unresolved: job.unresolved.clone(),
         changed,
+        is_in_doubt: job.may_exist().into(),
         partial: Mutex::default(),
         ..*job
     };

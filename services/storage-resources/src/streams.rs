@@ -142,8 +142,20 @@ fn changes(job: &ResourceJob<'_>, current: &Value) -> Vec<(&'static str, Value)>
 async fn consumer(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let input =
         json!({ "StreamARN": job.text("StreamARN"), "ConsumerName": job.text("ConsumerName") });
-    let response = job.call("kinesis", "RegisterStreamConsumer", input).await?;
-    let found = response.get("Consumer").cloned().unwrap_or_default();
+    let registration = job.fetch(
+        SERVICE,
+        "RegisterStreamConsumer",
+        input.clone(),
+        "/Consumer",
+    );
+    let found = match registration.await {
+        Err(failure) if failure.is_already_exists() && job.is_own("ConsumerName") => {
+            let member = "/ConsumerDescription";
+            job.fetch(SERVICE, "DescribeStreamConsumer", input, member)
+                .await?
+        }
+        result => result?,
+    };
     let mut attributes = found.clone();
     attributes["StreamARN"] = job.text("StreamARN").into();
     Ok(physical(

@@ -179,7 +179,7 @@ async fn time_to_live(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError
     let rule = rule.filter(|rule| text(&rule["Enabled"]) == "true");
     let desired = rule.map(|rule| &rule["AttributeName"]);
     let mut current = Value::Null;
-    if job.before.is_some() || job.may_exist {
+    if job.before.is_some() || job.may_exist() {
         let input = json!({ "TableName": name });
         let mut response = job.call("dynamodb", "DescribeTimeToLive", input).await?;
         current = response.remove("TimeToLiveDescription").unwrap_or_default();

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
@@ -52,9 +53,11 @@ pub struct ResourceJob<'a> {
     pub changed: BTreeSet<String>,
     /// The physical resource that is changed or deleted.
     pub before: Option<&'a PhysicalResource>,
-    /// Whether an earlier attempt, on a gateway that has since failed, may already have created the
-    /// resource under the name from the template.
-    pub may_exist: bool,
+    /// Whether no resource had the name from the template before the first attempt.
+    pub is_name_free: bool,
+    /// Whether the outcome of an earlier attempt is unknown: its gateway died, or it got a server
+    /// error, such as a timeout.
+    pub is_in_doubt: AtomicBool,
     /// The partially created resource. It is deleted if a later call fails.
     pub partial: Mutex<Option<PhysicalResource>>,
 }
@@ -119,11 +122,16 @@ impl ResourceJob<'_> {
         )
     }
 
+    /// Whether an earlier attempt may have created the resource under the name from the template.
+    pub fn may_exist(&self) -> bool {
+        self.is_name_free && self.is_in_doubt.load(Ordering::Relaxed)
+    }
+
     /// Whether an existing resource with the name in `property` belongs to this stack, because the
     /// name is generated or an earlier attempt may have created the resource.
     pub fn is_own(&self, property: &str) -> bool {
         let partial = self.partial.lock();
-        self.may_exist || partial.is_some() || self.text(property).is_none()
+        self.may_exist() || partial.is_some() || self.text(property).is_none()
     }
 
     /// Returns the existing physical resource as it is, for updates that need no service call.

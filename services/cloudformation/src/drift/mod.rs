@@ -171,7 +171,8 @@ impl DriftChecker {
                 properties,
                 changed: BTreeSet::new(),
                 before: Some(physical),
-                may_exist: false,
+                is_name_free: false,
+                is_in_doubt: false.into(),
                 partial: Mutex::default(),
             };
             Ok::<_, CallError>((kind.expected_state(&job), kind.actual_state(&job).await?))

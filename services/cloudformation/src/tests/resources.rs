@@ -107,6 +107,31 @@ fn a_setting_that_the_server_lacks_is_named_and_leaves_no_bucket() {
 }
 
 #[test]
+fn a_bucket_whose_creation_timed_out_belongs_to_the_stack() {
+    block_on(async {
+        let exists = Mutex::new(false);
+        let service = crate::service().with_provider(&hearth_storage_resources::PROVIDER);
+        let memory = InMemoryPlatform::serving(1_000_000, vec![service], move |_, request| {
+            let mut exists = exists.lock();
+            let status = match (request.method().as_str(), *exists) {
+                ("PUT", false) => {
+                    *exists = true;
+                    504
+                }
+                (_, false) => 404,
+                (_, true) => 200,
+            };
+            let response = Response::builder().status(status);
+            response.body(Bytes::new()).unwrap()
+        });
+        let cx = memory.context(&"123456789012".parse().unwrap());
+        let bucket =
+            json!({ "B": { "Type": "AWS::S3::Bucket", "Properties": { "BucketName": "b" } } });
+        assert_eq!(create(&cx, bucket).await, "CREATE_COMPLETE");
+    });
+}
+
+#[test]
 fn a_custom_resource_gets_a_secret_that_is_not_stored() {
     block_on(async {
         let (cx, _) = platform();
