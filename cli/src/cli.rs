@@ -40,7 +40,7 @@ First steps, as root:
 
 /// AWS Lambda on machines you own.
 #[derive(Debug, Parser)]
-#[command(name = "hearth", version, after_help = FIRST_STEPS)]
+#[command(name = "hearth", version = hearth_node::version(), after_help = FIRST_STEPS)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,

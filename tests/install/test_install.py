@@ -25,7 +25,7 @@ import botocore.exceptions
 import pytest
 
 from machines import site
-from support.harness import HEARTH, ROOT, Threads, create, invoke, until
+from support.harness import ROOT, Threads, create, invoke, until
 from support.namespaces import inside
 from support.principals import error_of
 from support.stack_cases import trust
@@ -75,17 +75,14 @@ def install(machine):
 
 
 def replace_executable(machine, version):
-    """Installs the package's executable with another version number of the same length.
-
-    Returns whether that worked: an optimised build has the number in its instructions, so it only becomes another build."""
+    """Installs the package's executable with another version number of the same length: see `hearth_node::version`."""
     path = machine.file("/usr/bin/hearth")
     own = machine.run("hearth --version").stdout.split()[1]
-    is_optimised = HEARTH.parent.name != "debug"
     content = path.read_bytes()
     path.unlink()
-    path.write_bytes(content + b"another build" if is_optimised else content.replace(own.encode(), version.encode()))
+    path.write_bytes(content.replace(f"hearth-version={own}".encode(), f"hearth-version={version}".encode()))
     path.chmod(0o755)
-    return not is_optimised
+    assert machine.run("hearth --version").stdout.split() == ["hearth", version]
 
 
 def join_command(machine, flags=""):
@@ -404,7 +401,8 @@ def test_both_keys_are_rotated_as_documented(three):
 
 def test_all_machines_are_upgraded_under_load(three):
     machines = [three[number] for number in (1, 2, 4)]
-    has_new_version = all([replace_executable(machine, "0.1.1") for machine in machines])
+    for machine in machines:
+        replace_executable(machine, "0.1.1")
     # The machine that is upgraded last has a new pack, and runs the primary.
     machines[1].run("touch /usr/share/hearth/postgres.tar.gz")
     move_primary_to(machines[1])
@@ -417,11 +415,11 @@ def test_all_machines_are_upgraded_under_load(three):
     print(*printed, sep="\n")
     load.assert_all_events_ran()
     assert load.failures == []
-    assert ["The other nodes wait" in text for text in printed] == [has_new_version] * 2 + [False] * 3
+    assert ["The other nodes wait" in text for text in printed] == [True] * 2 + [False] * 3
     assert "".join(printed).count("Restarting the database's servers") == 1
     assert_database_is_on(*machines)
     assert copies(machines[0])["10.0.0.2"] == "Quorum Standby"
-    assert not has_new_version or machines[0].run("hearth nodes").stdout.count(" 0.1.1") == 9
+    assert machines[0].run("hearth nodes").stdout.count(" 0.1.1") == 9
     for machine in machines:
         assert "releases" not in machine.run("hearth doctor").stdout
         assert len(list(machine.file("/opt/hearth/releases").iterdir())) == 1
@@ -441,7 +439,8 @@ def test_a_machine_boots_without_the_first_controller(three):
 def test_a_rejected_join_leaves_no_member_and_a_second_try_works(three):
     first, new = three[1], three[5]
     before, command = members(first), join_command(first)
-    if replace_executable(new, "0.1.0") and "0.1.1" in first.run("hearth --version").stdout:
+    replace_executable(new, "0.1.0")
+    if "0.1.1" in first.run("hearth --version").stdout:
         new.rejects(command, "older release")
     replace_executable(new, "0.1.1")
 

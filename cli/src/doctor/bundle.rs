@@ -12,7 +12,7 @@ use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
 
 use super::Report;
-use crate::machine::{Machine, RELEASE, config_path, options_path, probe, read_toml, systemd};
+use crate::machine::{Machine, config_path, options_path, probe, read_toml, systemd};
 
 const LOG_LINES: u32 = 10_000;
 const REDACTED: &str = "(redacted)";
@@ -44,7 +44,7 @@ pub(super) async fn write(
         .lines()
         .filter_map(|line| Some(line.split_once('=')?.1.to_owned()))
         .collect();
-    let findings = format!("Hearth {RELEASE}\n{}", report.text());
+    let findings = format!("Hearth {}\n{}", hearth_node::version(), report.text());
     let mut files = vec![
         ("doctor.txt".to_owned(), findings),
         (

@@ -10,7 +10,7 @@ use hearth_worker::runtimes;
 use hearth_worker::sandbox::native::diagnose_host;
 
 use super::Report;
-use crate::machine::{DATA_DIR, LocalNode, Machine, RELEASE, probe, systemd};
+use crate::machine::{DATA_DIR, LocalNode, Machine, probe, systemd};
 
 /// The free space below which a disk gets a warning, in bytes.
 const DISK_LOW_BYTES: u64 = 5 << 30;
@@ -107,7 +107,8 @@ async fn check_node(report: &mut Report, node: &LocalNode, installed: &Path) {
         && running != installed
     {
         let version = systemd::version_of(&running).unwrap_or("unknown");
-        let text = format!("{node} runs another build ({version}) than this command ({RELEASE})");
+        let release = hearth_node::version();
+        let text = format!("{node} runs another build ({version}) than this command ({release})");
         report.warn(
             "releases",
             text,

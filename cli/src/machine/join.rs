@@ -17,7 +17,7 @@ use pb::trust_client::TrustClient;
 
 use super::configs::{CONTROLLER_PORT, STORAGE_PORT};
 use super::setup::{self, Membership};
-use super::{ClusterSettings, LocalNode, Machine, RELEASE, host, one_line, parse_role, probe};
+use super::{ClusterSettings, LocalNode, Machine, host, one_line, parse_role, probe};
 use crate::members::is_retryable;
 use crate::trust::JoinTokenString;
 
@@ -179,7 +179,7 @@ async fn enroll(
         machine: token.machine,
         attempt: setup::attempt()?,
         roles: args.roles.iter().map(NodeRole::to_string).collect(),
-        release: RELEASE.to_owned(),
+        release: hearth_node::version().to_owned(),
         now_ms: 0,
     };
     let reply = send(&net, controller, request).await?;

@@ -37,8 +37,6 @@ use serde::{Deserialize, Serialize};
 pub(crate) const CONFIG_DIR: &str = "/etc/hearth";
 /// The parent of the data directories of a machine's nodes.
 pub(crate) const DATA_DIR: &str = "/var/lib/hearth";
-/// The release of this executable.
-pub(crate) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 const MACHINE_FILE: &str = "machine.toml";
 
 /// The settings that `hearth init` chooses for all machines.

@@ -13,7 +13,7 @@ use hearth_node::tls::NodeRole;
 use sha2::{Digest as _, Sha256};
 use tokio::process::Command;
 
-use super::{LocalNode, RELEASE, host, probe};
+use super::{LocalNode, host, probe};
 
 /// The names and the contents of the unit files.
 pub(super) const UNITS: [(&str, &str); 6] = [
@@ -127,7 +127,8 @@ pub(crate) async fn last_error(role: NodeRole) -> String {
 pub(crate) fn own_release() -> anyhow::Result<(Vec<u8>, PathBuf)> {
     let content = fs::read("/proc/self/exe").context("reading the hearth executable")?;
     let build = hex::encode(&Sha256::digest(&content)[..4]);
-    let path = format!("{INSTALL_DIR}/releases/{RELEASE}_{build}/hearth");
+    let release = hearth_node::version();
+    let path = format!("{INSTALL_DIR}/releases/{release}_{build}/hearth");
     Ok((content, path.into()))
 }
 

@@ -11,23 +11,24 @@ use hearth_node::tls::NodeRole;
 
 use super::probe::{self, ControllerState};
 use super::systemd::{self, NodeState};
-use super::{LocalNode, Machine, RELEASE, database, host};
+use super::{LocalNode, Machine, database, host};
 
 pub(crate) async fn run() -> anyhow::Result<()> {
     let _lock = host::lock()?;
     let machine = Machine::require()?;
+    let release = hearth_node::version();
     for role in &machine.roles {
         let selected = systemd::selected(*role).with_context(|| {
             format!("the {role} has never started: run `hearth init` or `hearth join` again")
         })?;
         let version = systemd::version_of(&selected).unwrap_or_default();
         ensure!(
-            !is_older(RELEASE, version),
-            "the {role} has Hearth {version}, and this is {RELEASE}: an older release may not read its data, so go back with a backup"
+            !is_older(release, version),
+            "the {role} has Hearth {version}, and this is {release}: an older release may not read its data, so go back with a backup"
         );
         ensure!(
-            !skips_a_version(version, RELEASE),
-            "the {role} has Hearth {version}, and this is {RELEASE}: upgrade one minor version at a time"
+            !skips_a_version(version, release),
+            "the {role} has Hearth {version}, and this is {release}: upgrade one minor version at a time"
         );
     }
     let executable = systemd::install().await?;
@@ -36,7 +37,7 @@ pub(crate) async fn run() -> anyhow::Result<()> {
         if running.as_ref() == Some(&executable) {
             systemd::select(node.role, &executable)?;
             systemd::wait_until(&node, NodeState::Ready).await?;
-            println!("{node} runs {RELEASE} already");
+            println!("{node} runs {release} already");
             continue;
         }
         let controllers = probe::controllers_of(&machine).await?;
@@ -45,7 +46,7 @@ pub(crate) async fn run() -> anyhow::Result<()> {
             if running.is_some() {
                 check_quorum(&controllers)?;
             }
-        } else if let Some(older) = older_controllers(&controllers, RELEASE)? {
+        } else if let Some(older) = older_controllers(&controllers, release)? {
             let message = format!(
                 "the controllers at {older} run an older release: run `hearth upgrade` there, then here again"
             );
@@ -57,13 +58,14 @@ pub(crate) async fn run() -> anyhow::Result<()> {
     }
     Box::pin(database::upgrade(&machine)).await?;
     systemd::remove_other_releases(&executable)?;
-    println!("All nodes of this machine run {RELEASE}.");
+    println!("All nodes of this machine run {release}.");
     Ok(())
 }
 
 /// Restarts a node with `executable`, or again with its former one if that fails.
 async fn replace(node: &LocalNode, executable: &Path) -> anyhow::Result<()> {
-    println!("Restarting {node} with {RELEASE}, after its current work");
+    let release = hearth_node::version();
+    println!("Restarting {node} with {release}, after its current work");
     let former = systemd::selected(node.role);
     systemd::select(node.role, executable)?;
     super::floating_ip::move_before_restart(node.role).await?;

@@ -103,7 +103,7 @@ impl AdminService {
                 .collect(),
             leader_id: leadership.leader.map_or(0, |(id, _)| id),
             term: leadership.term,
-            release: env!("CARGO_PKG_VERSION").to_owned(),
+            release: hearth_node::version().to_owned(),
             gateways: self.readers.all(),
         }
     }

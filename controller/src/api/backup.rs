@@ -259,7 +259,7 @@ impl BackupService {
                 applied_index: machine.applied(),
                 term,
                 taken_at_ms: self.clock.unix_ms(),
-                written_by: env!("CARGO_PKG_VERSION").to_owned(),
+                written_by: hearth_node::version().to_owned(),
                 functions: functions.iter().count() as u64,
                 metadata,
                 documents: machine.state().documents.clone(),

@@ -68,7 +68,7 @@ impl TrustService {
         let checked = self.check_token(&joining).await;
         checked.map_err(|error| to_status(&error))?;
         let skew_ms = now_ms.abs_diff(request.now_ms);
-        enrollment::check_machine(&request.release, env!("CARGO_PKG_VERSION"), skew_ms)
+        enrollment::check_machine(&request.release, hearth_node::version(), skew_ms)
             .map_err(Status::failed_precondition)?;
         let controllers = self.controller_addresses();
         let consensus = &self.operations.consensus;

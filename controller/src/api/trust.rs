@@ -271,7 +271,7 @@ impl Trust for TrustService {
             bundle: bundle.pem(),
             signer: authority.map_or_else(|_| String::new(), |ca| ca.fingerprint()),
             controllers: self.controller_addresses(),
-            release: env!("CARGO_PKG_VERSION").to_owned(),
+            release: hearth_node::version().to_owned(),
             now_ms: self.now_ms(),
             has_leader: self.operations.consensus.leadership().leader.is_some(),
             revoked: self.revoked_names(),

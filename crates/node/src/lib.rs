@@ -34,3 +34,12 @@ pub mod tls;
 pub mod top_metrics;
 
 pub use node_env::NodeEnv;
+
+/// Returns Hearth's version, such as `0.1.0`.
+///
+/// The executable has this text in one place, which the optimiser cannot inline. The installation
+/// tests change it there, to upgrade the file that ships to "the next version" without a second build.
+pub fn version() -> &'static str {
+    let labelled = std::hint::black_box(concat!("hearth-version=", env!("CARGO_PKG_VERSION")));
+    labelled.trim_start_matches("hearth-version=")
+}

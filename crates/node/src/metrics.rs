@@ -38,7 +38,7 @@ impl Metrics {
     /// with `hearth_`.
     pub fn new(role: &'static str) -> Self {
         let mut registry = Registry::with_prefix("hearth");
-        let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION")), ("role", role)]);
+        let build = Info::new(vec![("version", crate::version()), ("role", role)]);
         registry.register("build", "Version and role of this node", build);
         registry.register_collector(Box::new(ProcessCollector));
         Self {

@@ -245,7 +245,7 @@ fn exporter(
     let resource = Resource::builder()
         .with_service_name(format!("hearth-{role}"))
         .with_attributes(instance.map(|id| KeyValue::new("service.instance.id", id)))
-        .with_attribute(KeyValue::new("service.version", env!("CARGO_PKG_VERSION")))
+        .with_attribute(KeyValue::new("service.version", crate::version()))
         .build();
     Ok(SdkTracerProvider::builder()
         .with_batch_exporter(exporter)

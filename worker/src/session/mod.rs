@@ -208,7 +208,7 @@ impl LeaderSearch {
             runtimes,
             labels: self.info.labels.clone().into_iter().collect(),
             pools: renewal.pools.iter().map(|(k, r)| pool_use(k, r)).collect(),
-            release: env!("CARGO_PKG_VERSION").to_owned(),
+            release: hearth_node::version().to_owned(),
         }))
     }
 

@@ -142,7 +142,7 @@ impl CatalogWatcher {
         let request = pb::WatchCatalogRequest {
             node_id: self.invoker.parts.node_id.0,
             addr: self.addr.clone(),
-            release: env!("CARGO_PKG_VERSION").to_owned(),
+            release: hearth_node::version().to_owned(),
             kinds: self.mirror.kinds().map(str::to_owned).collect(),
         };
         let silent = |_| Status::deadline_exceeded("silent");

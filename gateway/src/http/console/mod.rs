@@ -164,7 +164,7 @@ impl Console {
     fn config(&self, app: &App, parts: &Parts) -> Value {
         let mut config = json!({
             "Region": app.options.region,
-            "Release": env!("CARGO_PKG_VERSION"),
+            "Release": hearth_node::version(),
             "ApiUrl": self.api_url(app, parts),
         });
         if let Some(oidc) = &app.options.console.oidc {
