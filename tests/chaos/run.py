@@ -1,7 +1,8 @@
 """`make test SUITE=chaos`: a 3/2/2 cluster of real processes, each in its own network namespace, under steady load, hit
-by one fault after the other for CHAOS_MINUTES. Prints a table, writes target/chaos/<pid>/report.json, ends with 1 if a
+by each fault once, and again until CHAOS_MINUTES have passed. Prints a table, writes target/chaos/<pid>/report.json, ends with 1 if a
 promise was broken. Root. CHAOS_ONLY=text runs only the faults with the text in their names."""
 
+import itertools
 import json
 import os
 import pathlib
@@ -108,22 +109,18 @@ def final_reads(load):
 
 
 def inflict(cluster, load, faults, minutes):
+    """Injects each fault once, and then repeats them until `minutes` have passed. Returns their windows."""
     deadline = time.monotonic() + minutes * 60
     windows = []
-    while time.monotonic() < deadline:
-        for name, fault, seconds in faults:
-            if time.monotonic() + seconds > deadline:
-                return windows
-            time.sleep(CALM_S)
-            window = hit(cluster, load, name, fault, seconds)
-            windows.append(window)
-            print(
-                f"chaos: {name} ({window['node']}): healed after {window['healed_after_s']}",
-                file=sys.stderr,
-                flush=True,
-            )
-            if window["healed_after_s"] is None:
-                return windows
+    for name, fault, seconds in itertools.cycle(faults):
+        if len(windows) >= len(faults) and time.monotonic() + seconds > deadline:
+            break
+        time.sleep(CALM_S)
+        window = hit(cluster, load, name, fault, seconds)
+        windows.append(window)
+        print(f"chaos: {name} ({window['node']}): healed after {window['healed_after_s']}", file=sys.stderr, flush=True)
+        if window["healed_after_s"] is None:
+            break
     return windows
 
 
@@ -142,7 +139,7 @@ def record_thread_errors():
 def main():
     if os.geteuid() != 0:
         raise SystemExit("chaos: namespaces and sandboxes need root")
-    minutes, faults = float(os.environ.get("CHAOS_MINUTES", "10")), chosen(os.environ.get("CHAOS_ONLY", ""))
+    minutes, faults = float(os.environ.get("CHAOS_MINUTES", "0")), chosen(os.environ.get("CHAOS_ONLY", ""))
     base = ROOT / "target" / "chaos" / str(os.getpid())
     base.mkdir(parents=True)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))

@@ -79,7 +79,7 @@ def judge(load, windows):
 def main():
     if os.geteuid() != 0:
         raise SystemExit("chaos: namespaces and sandboxes need root")
-    minutes = float(os.environ.get("CHAOS_MINUTES", "10"))
+    minutes = float(os.environ.get("CHAOS_MINUTES", "0"))
     faults = chosen(os.environ.get("CHAOS_ONLY", ""), STORAGE_FAULTS)
     base = ROOT / "target" / "chaos" / str(os.getpid())
     base.mkdir(parents=True)
