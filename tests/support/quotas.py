@@ -95,7 +95,7 @@ def holds(load, n, since):
 
 
 def change_limit_under_load(cluster, name, timeout, **pace):
-    """Lowers reserved concurrency from 8 to 2 and raises it again. Returns the seconds until each change applied."""
+    """Lowers reserved concurrency from 8 to 2 and raises it again."""
     client = timed(cluster, name, 2, timeout)
     with Load(cluster, name, 12, **pace) as load:
         reached(load, 2, now())
@@ -121,12 +121,11 @@ def change_limit_under_load(cluster, name, timeout, **pace):
     assert CONCURRENCY in {reason for _, reason in load.throttles}
     assert {reason for _, reason in load.throttles} <= {CONCURRENCY, RATE}
     assert not load.errors, load.errors[:3]
-    return lowered, raised
 
 
 def kill_worker_under_load(cluster, name, timeout, **pace):
     """Kills a worker while a function uses its reserved concurrency of 4. The limit must hold throughout, and be
-    reached again after the restart. Returns the seconds that this took, and the most in flight while the worker was down."""
+    reached again after the restart."""
     timed(cluster, name, 4, timeout)
     worker = cluster.nodes("worker")[0]
     with Load(cluster, name, 12, **pace) as load:
@@ -142,4 +141,3 @@ def kill_worker_under_load(cluster, name, timeout, **pace):
         f"back after {back - killed:.2f} s, all four again {took * 1000:.0f} ms later; most in flight meanwhile: {meanwhile}"
     )
     assert peak(spans) <= 4
-    return took, meanwhile

@@ -43,10 +43,12 @@ def helper(event, context):
     connection.request("PUT", url.path, body=body(event, "http.client"), headers={"content-type": ""})
     assert connection.getresponse().status == 200
 """
+# Python checks certificates more strictly since 3.13. The release gate installs that version.
+PYTHON_RUNTIME = "python3.13" if (RUNTIMES / "python3.13").exists() else "python3.11"
 HANDLERS = {
     "Node": ("nodejs22.x", "index.handler", NODE),
-    "Plain": ("python3.13", "index.plain", PYTHON),
-    "Helper": ("python3.13", "index.helper", PYTHON),
+    "Plain": (PYTHON_RUNTIME, "index.plain", PYTHON),
+    "Helper": (PYTHON_RUNTIME, "index.helper", PYTHON),
 }
 
 

@@ -1,7 +1,6 @@
 """Short forms of the failover, quota and rolling-restart tests in tests/faults, on one cluster.
 
-The scenarios are the same: no request fails, no write is lost and no limit is exceeded. Other tests run beside these,
-so only the long forms check how long each step takes, on an idle machine."""
+The scenarios are the same: no request fails, no write is lost and no limit is exceeded."""
 
 import pytest
 

@@ -86,7 +86,8 @@ def documented():
 
 @pytest.mark.slow
 def test_metrics_and_health_tell_the_truth(tmp_path):
-    with Cluster(tmp_path, 3, 1, 1) as cluster:
+    # A leader that resumes must not report the worker as lost just before all controllers stop.
+    with Cluster(tmp_path, 3, 1, 1, options='controller.workers.silent_after = "29s"\n') as cluster:
         client = cluster.client()
         create(client, "f", {"app.py": "def handler(e, c):\n    return e\n"})
         invoke(client, "f", 1)
@@ -125,6 +126,7 @@ def test_metrics_and_health_tell_the_truth(tmp_path):
         for node in cluster.info["nodes"]:
             until(lambda node=node: page(cluster, node, "/readyz")[0] == 200, "ready again")
 
+        until(lambda: metric(gateway, "hearth_gateway_worker_streams") == 1, "the gateway has the worker")
         with stopped(*controllers):
             response = until(lambda: "no controller" in (p := page(cluster, gateway, "/readyz"))[1] and p, "it says so")
             assert response[0] == 200, f"invocations go on without controllers: {response}"

@@ -11,20 +11,14 @@ import time
 
 import pytest
 
-from support.harness import Cluster, alive, create, invoke, is_frozen, processes, release, until
+from support.harness import Cluster, alive, create, invoke, is_frozen, processes, release, until, until_equal
 
 # The function's own view; `e` says what to do.
 APP = """
 import json, os, signal, subprocess, threading, time
 BORN = time.time()
-BOOT_CPU = 0.0
 if "MARKER" in os.environ:
     open(f"/tmp/{os.environ['MARKER']}", "w").close()
-if "BURN_AT_INIT" in os.environ:
-    end, began = time.monotonic() + float(os.environ["BURN_AT_INIT"]), time.process_time()
-    while time.monotonic() < end:
-        pass
-    BOOT_CPU = time.process_time() - began
 if "HOLD_INIT" in os.environ:
     while os.path.exists(f"/tmp/{os.environ['MARKER']}"):
         time.sleep(0.05)
@@ -88,7 +82,13 @@ def handler(e, c):
     if do == "use":
         return use(*rest)
     if do == "burn":
-        return burn(*rest), BOOT_CPU
+        return burn(*rest)
+    if do == "hold and burn":
+        marker, seconds = rest
+        open(f"/tmp/{marker}", "w").close()
+        while os.path.exists(f"/tmp/{marker}"):
+            time.sleep(0.05)
+        return burn(seconds)
     if do == "fill":
         return fill(*rest)
     if do == "inodes":
@@ -186,26 +186,33 @@ def test_files_without_number_end_with_the_disk(client, function):
     assert how == "No space left on device" and 10_000 < made < 200_000, (how, made)
 
 
-def test_cpu_goes_with_memory_and_an_init_has_more(client, function):
-    """At 128 MB a function has 7 % of a CPU, at 1,769 MB a whole one; its init has a whole one, whatever its memory."""
-    large, seen = function(1769), []
-    invoke(client, large, ["burn", 0.1])
+def cpu_quota(pid):
+    """The quota of a process's control group in thousandths of a CPU, or None if it has none."""
+    lines = [line.split(":", 2) for line in pathlib.Path(f"/proc/{pid}/cgroup").read_text().splitlines()]
+    groups = {controller: path for _, controllers, path in lines for controller in controllers.split(",")}
+    if "cpu" in groups:
+        group = pathlib.Path("/sys/fs/cgroup/cpu" + groups["cpu"])
+        quota, period = ((group / f"cpu.cfs_{name}_us").read_text().strip() for name in ("quota", "period"))
+    else:
+        quota, period = pathlib.Path("/sys/fs/cgroup" + groups[""], "cpu.max").read_text().split()
+    return None if quota in ("-1", "max") else 1000 * int(quota) // int(period)
 
-    def follows_memory():
-        small = function(128, BURN_AT_INIT="0.5")
-        boosted, at_init = invoke(client, small, ["burn", 1.5])[1]
-        cpu = invoke(client, small, ["burn", 1.5])[1][0]
-        whole = invoke(client, large, ["burn", 1.0])[1][0]
-        seen.append((boosted, at_init, cpu, whole))
-        print("boosted {:.3f}, at init {:.3f}, then {:.3f}, whole {:.3f}".format(*seen[-1]))
-        # What its init had it keeps until its first response, for 100 ms at most.
-        is_boosted = at_init > 2.5 * 0.5 * 128 / 1769 and boosted <= 0.1 + 1.4 * 128 / 1769 + 0.04
-        return is_boosted and whole > 0.25 and whole / 1.0 > 3 * cpu / 1.5
 
-    # A busy host may leave less than that, and let the worker, which ends the boost, come late: then once more.
-    until(follows_memory, "CPU as the memory says, and more for the init")
-    # These bounds are the kernel's to keep, each time.
-    assert all(cpu <= 1.5 * 128 / 1769 + 0.02 and whole <= 1.02 for _, _, cpu, whole in seen), seen
+@pytest.mark.parametrize(("memory", "millis"), [(128, 73), (1769, 1000)])
+def test_cpu_goes_with_memory_and_an_init_has_more(client, function, memory, millis):
+    """At 128 MB a function has 7 % of a CPU, at 1,769 MB a whole one; its init has no quota, whatever its memory."""
+    in_init, in_handler = (f"marker-{os.urandom(8).hex()}" for _ in range(2))
+    name = function(memory, timeout=50, MARKER=in_init, HOLD_INIT="1")
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        call = pool.submit(invoke, client, name, ["hold and burn", in_handler, 1.5])
+        assert cpu_quota(until(lambda: processes(in_init), "the init phase has started")[-1]) is None
+        pid = until(lambda: not release(in_init) and processes(in_handler), "the handler has started")[-1]
+        until_equal(lambda: cpu_quota(pid), millis, "the quota applies before the first response")
+        assert release(in_handler)
+    response, cpu_seconds = call.result()
+    assert "FunctionError" not in response, cpu_seconds
+    # The kernel enforces this limit, and a busy host can only lower the use.
+    assert cpu_seconds <= 1.5 * millis / 1000 + 0.04
 
 
 def test_at_its_deadline_everything_of_a_sandbox_is_killed(client, function):
@@ -244,15 +251,12 @@ def test_an_init_over_ten_seconds_runs_again_in_the_invocation(client, function)
 
 
 def test_nothing_runs_between_two_invocations(client, function):
-    name = function(1769)
+    marker = f"marker-{os.urandom(8).hex()}"
+    name = function(1769, MARKER=marker)
     assert invoke(client, name, ["start ticking"])[1] > 5
-
-    def paused():
-        # The freeze may come late on a busy host: then the next one is looked at.
-        time.sleep(1)
-        return invoke(client, name, ["ticks"])[1][1] > 0.8
-
-    until(paused, "a second in which nothing ran")
+    until(lambda: is_frozen(processes(marker)[0]), "the idle sandbox is frozen")
+    time.sleep(1)
+    assert invoke(client, name, ["ticks"])[1][1] > 0.8, "the longest pause between two ticks"
 
     def ran():
         before = invoke(client, name, ["ticks"])[1][0]

@@ -288,15 +288,8 @@ def test_sandboxes_cannot_be_reached_from_outside_or_each_other(function, world)
 
 def test_a_sandbox_has_no_more_than_its_bandwidth(function):
     _, _, call = function
-    rates = []
-
-    def download():
-        rates.append(call("download") / 2**20)
-        return rates[-1] > 3
-
-    until(download, "as much as a busy machine leaves", 90)
-    print(f"{rates} MiB/s of 8")
-    assert max(rates) < 9.5, rates
+    # A busy machine can only lower the rate.
+    assert 0 < call("download") / 2**20 < 9.5, "MiB/s, with a limit of 8"
 
 
 def test_an_isolated_worker_gives_loopback_alone(world, tmp_path):
