@@ -106,7 +106,7 @@ upgrade_tests() {
 # Builds a part of the release into SCRATCH. The executable of a debug build loses its symbols, which would only be copied around.
 package() {
   run strip -o "$SCRATCH/hearth" "$HEARTH"
-  HEARTH=$SCRATCH/hearth DIST_DIR=$SCRATCH run scripts/dist "$1"
+  HEARTH=$SCRATCH/hearth PACKS=$RUNTIMES DIST_DIR=$SCRATCH run scripts/dist "$1"
 }
 
 # Runs tests of tests/install on machines that install the Debian package.

@@ -119,6 +119,12 @@ def needed(suites, field):
     return list(dict.fromkeys(value for suite in suites for need in suite.needs for value in getattr(need, field)))
 
 
+def deferred_runtimes(suites):
+    """Returns the runtimes that can be installed while the suites that run alone, which come first, leave the CPUs idle."""
+    alone, shared = schedule(suites)
+    return [name for name in needed(shared, "runtimes") if alone and name not in needed(alone, "runtimes")]
+
+
 def tests_in(junit, budget_seconds):
     """Returns the tests of a JUnit report of pytest or cargo-nextest."""
     tests = []
@@ -176,11 +182,11 @@ def install_commands(suites):
     return "\n".join([shlex.join(["scripts/setup", *needed(suites, "packages")]), *tools, *setups])
 
 
-def prepare(suites, profile):
-    """Builds Hearth and installs what the suites need. Sets HEARTH for all later commands."""
+def prepare(suites, profile, deferred):
+    """Builds Hearth and installs what the suites need, except the `deferred` runtimes. Sets HEARTH for all later commands."""
     is_given = bool(os.environ.get("HEARTH"))
     os.environ["HEARTH"] = os.path.abspath(os.environ.get("HEARTH") or f"target/{profile}/hearth")
-    runtimes = needed(suites, "runtimes")
+    runtimes = [name for name in needed(suites, "runtimes") if name not in deferred]
 
     # Installations mostly wait for downloads, so they overlap the build. One thread keeps them in order.
     with concurrent.futures.ThreadPoolExecutor(1) as installer:
@@ -193,6 +199,12 @@ def prepare(suites, profile):
             sys.exit("The build failed.")
     if any(step.result() for step in steps):
         sys.exit("Something that the tests need could not be installed: see the lines with [setup].")
+
+
+def install_when_idle(runtimes, log):
+    """Installs runtimes with the CPU time that the tests leave. Returns the exit status."""
+    install = f"{shlex.join(['install_runtimes', *runtimes])} &>{shlex.quote(str(log))}"
+    return shell(f"chrt --idle --pid 0 $$\n{install}") if runtimes else 0
 
 
 def inputs_digest(suite):
@@ -267,10 +279,11 @@ def report(suites, folder, heading):
     return "\n".join(lines)
 
 
-def run(suites, name, tier, start):
+def run(suites, name, tier, start, deferred):
     """Runs the suites, and returns whether all passed.
 
-    `tier` is None for suites that were named one by one. `start` is the monotonic time before the build."""
+    `tier` is None for suites that were named one by one. `start` is the monotonic time before the build.
+    `deferred` are the runtimes that `prepare` has left out."""
     with open(os.environ["HEARTH"], "rb") as executable:
         digest = hashlib.file_digest(executable, "sha256").hexdigest()
     preparation_minutes = (time.monotonic() - start) / 60
@@ -282,8 +295,17 @@ def run(suites, name, tier, start):
         shutil.rmtree(folder, ignore_errors=True)
 
     alone, shared = schedule([suite for suite in suites if not has_passed(suite, folder / suite.name)])
-    for suite in alone:
-        run_suite(suite, folder / suite.name, None, tier is not None)
+    folder.mkdir(parents=True, exist_ok=True)
+    with concurrent.futures.ThreadPoolExecutor(1) as installer:
+        log = folder.relative_to(ROOT) / "runtimes.log"
+        installation = installer.submit(install_when_idle, deferred, log)
+        for suite in alone:
+            run_suite(suite, folder / suite.name, None, tier is not None)
+        if deferred:
+            print(f"== Installing the remaining runtimes. The progress is in {log}", flush=True)
+    if installation.result():
+        sys.exit(f"A runtime could not be installed: see {log}.")
+
     pool = concurrent.futures.ThreadPoolExecutor(LANES)
     try:
         label = lambda suite: suite.name if len(shared) > 1 else None
@@ -322,8 +344,10 @@ def main(arguments):
     tier = tiers.get(name)
     start = time.monotonic()
     profile = os.environ.get("PROFILE") or (tier.profile if tier else "debug")
-    prepare([suite for suite in selected if not missing_requirements(suite)], profile)
-    if "--prepare" not in arguments and not run(selected, name, tier, start):
+    runnable = [suite for suite in selected if not missing_requirements(suite)]
+    deferred = [] if "--prepare" in arguments else deferred_runtimes(runnable)
+    prepare(runnable, profile, deferred)
+    if "--prepare" not in arguments and not run(selected, name, tier, start, deferred):
         sys.exit(1)
 
 

@@ -34,6 +34,13 @@ def test_suites_that_need_not_run_alone_share_two_lanes():
     assert runner["planned_minutes"](suites) == 10 + 7
 
 
+def test_only_the_runtimes_of_later_suites_are_installed_during_the_first():
+    first = suite("a", alone=True, needs=[runner["Need"](runtimes=["python"])])
+    later = suite("b", needs=[runner["Need"](runtimes=["python", "java"])])
+    assert runner["deferred_runtimes"]([later, first]) == ["java"]
+    assert runner["deferred_runtimes"]([later]) == []
+
+
 @pytest.mark.parametrize("wrong", ['tiers = ["relaese"]', 'tier = ["release"]'])
 def test_a_misspelt_tier_does_not_leave_a_suite_out(wrong):
     with pytest.raises((TypeError, ValueError)):
