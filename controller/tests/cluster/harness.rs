@@ -27,7 +27,6 @@ use parking_lot::Mutex;
 use pb::put_blob_request::Part;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Runtime;
-use tokio::time::Instant;
 
 /// Timeout of a step. It is longer than any step of a test takes, two elections included, on a busy
 /// machine.
@@ -158,15 +157,16 @@ impl Cluster {
 
     /// Returns a controller's `/readyz` page, once it contains the expected text.
     pub(crate) async fn readiness(&self, id: u64, expected: &str) -> String {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            let page = self.admin_page(id, "/readyz").await;
-            if page.contains(expected) {
-                return page;
+        let mut page = String::new();
+        let polling = async {
+            while !page.contains(expected) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+                page = self.admin_page(id, "/readyz").await;
             }
-            assert!(Instant::now() < deadline, "no {expected:?} in {page}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        };
+        let result = tokio::time::timeout(TIMEOUT, polling).await;
+        assert!(result.is_ok(), "no {expected:?} in {page}");
+        page
     }
 
     /// Starts a controller, reusing its data directory if it has run before. If `first` is false,
