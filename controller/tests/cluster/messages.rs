@@ -1,5 +1,6 @@
 //! Tests of the message log on several controllers.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
@@ -153,16 +154,19 @@ fn one_group(options: &mut hearth_controller::Options) {
     options.messages.groups = 1;
 }
 
-/// Returns due messages of all groups, when their leaders respond.
-async fn lease_all(cluster: &Cluster, at: u64) -> Vec<(Message, String)> {
-    let mut leased = Vec::new();
-    for group in 0..4 {
-        let some = until("a group has a leader", async || {
-            lease_by(cluster, at, lease_request(group, 64)).await.ok()
-        });
-        leased.extend(some.await);
-    }
-    leased
+/// Leases the due messages of all groups, until there are at least `count`. One round may not be
+/// enough, because a new leader responds before it has applied its predecessor's last entries.
+async fn lease_all(cluster: &Cluster, at: u64, count: usize) -> Vec<(Message, String)> {
+    let leased = RefCell::new(Vec::new());
+    until("all messages are leased", async || {
+        for group in 0..4 {
+            let some = lease_by(cluster, at, lease_request(group, 64)).await.ok()?;
+            leased.borrow_mut().extend(some);
+        }
+        (leased.borrow().len() >= count).then_some(())
+    })
+    .await;
+    leased.into_inner()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -177,7 +181,7 @@ async fn an_accepted_message_outlives_a_leader_and_is_leased_once() {
     send(0).await;
     // A duplicate message is stored once.
     append_to(&cluster, 2, message("r0", "q0", "payload 0")).await;
-    let first = lease_all(&cluster, 1).await;
+    let first = lease_all(&cluster, 1, 20).await;
     assert_eq!(first.len(), 20);
     send(20).await;
 
@@ -189,7 +193,7 @@ async fn an_accepted_message_outlives_a_leader_and_is_leased_once() {
     let leader = leaders[0];
     cluster.kill(leader);
     let at = [1, 2, 3].into_iter().find(|id| *id != leader).unwrap();
-    let second = lease_all(&cluster, at).await;
+    let second = lease_all(&cluster, at, 20).await;
     let leased = first.iter().chain(&second);
     let ids: BTreeSet<&str> = leased.clone().map(|(one, _)| one.id.as_str()).collect();
     assert_eq!((ids.len(), second.len()), (40, 20), "each once");
