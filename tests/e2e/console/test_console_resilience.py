@@ -50,8 +50,16 @@ def test_a_lost_gateway_causes_a_reconnect(console, cluster, name, opens_another
 
 def test_ten_thousand_functions(visitor, cluster):
     client = cluster.client(retries=10, max_pool_connections=16)
+
+    def create_function(number):
+        try:
+            create(client, f"fn-{number:04}", CODE, wait=False)
+        except client.exceptions.ResourceConflictException as error:
+            # As on AWS, the SDK's retry finds the function that an attempt without a response has created.
+            assert error.response["ResponseMetadata"]["RetryAttempts"], error
+
     with ThreadPoolExecutor(16) as pool:
-        list(pool.map(lambda number: create(client, f"fn-{number:04}", CODE, wait=False), range(10_000)))
+        list(pool.map(create_function, range(10_000)))
     visitor.sign_in()
     visitor.go("/ui/functions")
     visitor.shows("fn-0000")
