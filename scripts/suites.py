@@ -11,6 +11,7 @@ import hashlib
 import json
 import os
 import pathlib
+import re
 import shlex
 import shutil
 import subprocess
@@ -28,6 +29,10 @@ LANES = 2
 DEADLINE_FACTOR = 4
 # The exit status of `unavailable` in scripts/lib.sh.
 UNAVAILABLE = 77
+# The variables that select or scale tests. A pass counts only for the values that they had.
+TEST_VARIABLES = re.compile(
+    r"(HEARTH|CHAOS)_\w+|PYTEST_ADDOPTS|SLEEP_SECONDS|ENDURANCE_MINUTES|EVENTS|EXECUTIONS|CASES|ONLY_RUNTIMES|DIST_DIR|VALUES"
+)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -38,6 +43,7 @@ class Need:
     setup: str = ""
     runtimes: list[str] = ()
     inputs: list[str] = ()
+    outputs: list[str] = ()
     sources: bool = False
 
 
@@ -69,17 +75,20 @@ class TestResult:
     seconds: float
     budget_seconds: float
     skip_reason: str | None
+    # The first line of the message, if the test failed.
+    failure: str | None
 
 
 @dataclasses.dataclass
 class SuiteResult:
-    # "passed", "FAILED" or "not run".
+    # "passed", "FAILED", "not run", or "outdated" for a pass whose inputs or outputs have changed.
     status: str
     seconds: int
     # The commit of the tests. A tier that resumes may have results of several.
     commit: str
-    # The digest of the other files that the suite has tested.
-    inputs: str
+    # The digests of what the suite has tested, and of the files that it has written.
+    inputs: str = ""
+    outputs: str = ""
 
 
 def load(text):
@@ -135,7 +144,9 @@ def tests_in(junit, budget_seconds):
         printed = [line.split("SKIPPED: ")[1] for line in "".join(case.itertext()).splitlines() if "SKIPPED: " in line]
         reasons = [one.get("message") for one in case.iterfind("skipped")] or [one.strip(" *") for one in printed]
         name, seconds = f"{case.get('classname')}::{case.get('name')}", float(case.get("time", 0))
-        tests.append(TestResult(name, seconds, max([budget_seconds, *own]), "; ".join(reasons) or None))
+        errors = [one.get("message") or one.tag for one in case if one.tag in ("failure", "error")]
+        failure = errors[0].splitlines()[0][:200] if errors else None
+        tests.append(TestResult(name, seconds, max([budget_seconds, *own]), "; ".join(reasons) or None, failure))
     return tests
 
 
@@ -207,16 +218,47 @@ def install_when_idle(runtimes, log):
     return shell(f"chrt --idle --pid 0 $$\n{install}") if runtimes else 0
 
 
+def file_digest(path):
+    with open(path, "rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
+
+
+def tree_digest(paths, *values):
+    """Returns one digest of these files and folders, and of more values."""
+    files = sorted(file for path in paths for file in [ROOT / path, *(ROOT / path).rglob("*")] if file.is_file())
+    return hashlib.sha256(repr([values, [(str(file), file_digest(file)) for file in files]]).encode()).hexdigest()
+
+
+def test_variables():
+    """Returns those of TEST_VARIABLES that are set. A value may be a secret, such as HEARTH_MASTER_KEY."""
+    return {name: value for name, value in sorted(os.environ.items()) if TEST_VARIABLES.fullmatch(name)}
+
+
 def inputs_digest(suite):
-    paths = [ROOT / path for path in needed([suite], "inputs")]
-    files = sorted(file for path in paths for file in [path, *path.rglob("*")] if file.is_file())
-    return hashlib.sha256(b"".join(bytes(file) + file.read_bytes() for file in files)).hexdigest()
+    """Returns a digest of the suite's commands and variables, of the executables, and of the files that ship with them."""
+    executables = [file_digest(path) for name in ("HEARTH", "HEARTH_OLD") if (path := os.environ.get(name))]
+    return tree_digest(needed([suite], "inputs"), suite.run, test_variables(), executables)
+
+
+def outputs_digest(suite):
+    return tree_digest(needed([suite], "outputs"))
+
+
+def current_result(suite, folder):
+    """Returns the result in `folder`. A pass is outdated unless its inputs and outputs are as they were."""
+    file = folder / "result.json"
+    result = SuiteResult(**json.loads(file.read_text())) if file.exists() else SuiteResult("not run", 0, "")
+    if result.status == "passed" and (result.inputs, result.outputs) != (inputs_digest(suite), outputs_digest(suite)):
+        result.status = "outdated"
+    return result
 
 
 def has_passed(suite, folder):
-    """Whether the result in `folder` is a pass, with the inputs as they are now."""
-    result = stored_result(folder)
-    return result.status == "passed" and result.inputs == inputs_digest(suite)
+    return current_result(suite, folder).status == "passed"
+
+
+def reported_tests(suite, folder):
+    return [test for junit in folder.glob("*.xml") for test in tests_in(junit.read_bytes(), suite.test_seconds)]
 
 
 def run_suite(suite, folder, label, has_deadline):
@@ -239,24 +281,23 @@ def run_suite(suite, folder, label, has_deadline):
     )
 
     status = {0: "passed", UNAVAILABLE: "not run"}.get(code, "FAILED")
+    tests = reported_tests(suite, folder)
+    if status == "passed" and tests and all(test.skip_reason for test in tests):
+        status = "not run"
+    if status == "passed" and inputs != inputs_digest(suite):
+        status = "outdated"
     commit = subprocess.run(["git", "describe", "--always", "--dirty"], capture_output=True, text=True).stdout.strip()
-    result = SuiteResult(status, round(time.monotonic() - start), commit, inputs)
+    result = SuiteResult(status, round(time.monotonic() - start), commit, inputs, outputs_digest(suite))
     (folder / "result.json").write_text(json.dumps(dataclasses.asdict(result)))
-
-
-def stored_result(folder):
-    file = folder / "result.json"
-    return SuiteResult(**json.loads(file.read_text())) if file.exists() else SuiteResult("not run", 0, "", "")
 
 
 def report(suites, folder, heading):
     """Writes results.md and times.tsv, and returns the text of the first."""
     rows = ["| suite | result | tests | minutes | budget | commit of the tests |", "|---|---|---|---|---|---|"]
-    times, over_budget, skipped = [], [], []
+    times, over_budget, skipped, failed = [], [], [], []
     for suite in suites:
         own = folder / suite.name
-        result = stored_result(own)
-        tests = [test for junit in own.glob("*.xml") for test in tests_in(junit.read_bytes(), suite.test_seconds)]
+        result, tests = current_result(suite, own), reported_tests(suite, own)
         minutes = result.seconds / 60
         rows.append(
             f"| {suite.name} | {result.status} | {len(tests) or ''} | {minutes:.1f} | {suite.minutes} | {result.commit} |"
@@ -268,12 +309,16 @@ def report(suites, folder, heading):
             times.append(f"{test.seconds:.2f}\t{test.budget_seconds:.0f}\t{suite.name}\t{test.name}\n")
             if test.seconds > test.budget_seconds:
                 over_budget.append(f"{test.name}: {test.seconds:.0f} s of {test.budget_seconds:.0f}")
+        failed += [f"{test.name}: {test.failure}" for test in tests if test.failure]
         skipped += [f"{test.name}: {test.skip_reason}" for test in tests if test.skip_reason]
         if (own / "skipped").exists():
             skipped += [f"{suite.name}: {line}" for line in (own / "skipped").read_text().splitlines()]
 
     items = lambda lines: [f"- {line}" for line in lines] or ["- nothing"]
     lines = [heading, "", *rows, "", "Above the time budget:", *items(over_budget), "", "Skipped:", *items(skipped), ""]
+    # Failures come last, because the end of the output is what people and CI services show.
+    if failed:
+        lines += ["Failed:", *items(failed), ""]
     (folder / "times.tsv").write_text("seconds\tbudget\tsuite\ttest\n" + "".join(times))
     (folder / "results.md").write_text("\n".join(lines))
     return "\n".join(lines)
@@ -284,8 +329,7 @@ def run(suites, name, tier, start, deferred):
 
     `tier` is None for suites that were named one by one. `start` is the monotonic time before the build.
     `deferred` are the runtimes that `prepare` has left out."""
-    with open(os.environ["HEARTH"], "rb") as executable:
-        digest = hashlib.file_digest(executable, "sha256").hexdigest()
+    digest = file_digest(os.environ["HEARTH"])
     preparation_minutes = (time.monotonic() - start) / 60
 
     # The long tiers keep the results of each executable, so that a second run repeats only what has not passed.
@@ -315,6 +359,7 @@ def run(suites, name, tier, start, deferred):
 
     heading = (
         f"Executable: {os.path.relpath(os.environ['HEARTH'])}, SHA-256 {digest}\n"
+        f"Variables that affect tests: {', '.join(test_variables()) or 'none'}\n"
         f"This run took {(time.monotonic() - start) / 60:.1f} minutes, of which {preparation_minutes:.1f} built and installed."
     )
     print(f"\n{report(suites, folder, heading)}\nThe logs and the time of each test are in {folder.relative_to(ROOT)}.")
@@ -331,8 +376,11 @@ def main(arguments):
         sys.exit(f"Unknown SUITE={unknown[0]}. `make test SUITE=list` shows all suites.")
     if os.environ.get("PROFILE", "debug") not in ("debug", "release", "dist"):
         sys.exit("PROFILE must be debug, release or dist.")
-    if (given := os.environ.get("HEARTH")) and not (os.path.isfile(given) and os.access(given, os.X_OK)):
-        sys.exit(f"HEARTH={given} is not an executable file.")
+    if len(names) > 1 and (optimised := [name for name in names if name in tiers and tiers[name].profile != "debug"]):
+        sys.exit(f"SUITE={optimised[0]} keeps its own results and builds its own executable, so run it alone.")
+    for variable in ("HEARTH", "HEARTH_OLD"):
+        if (given := os.environ.get(variable)) and not (os.path.isfile(given) and os.access(given, os.X_OK)):
+            sys.exit(f"{variable}={given} is not an executable file.")
 
     selected = select(names, suites)
     # A tier reports a suite that cannot run, and fails at its end. The other suites are still worth their results.

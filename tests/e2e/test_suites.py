@@ -1,5 +1,6 @@
 """The table of suites, and the rules of its runner."""
 
+import dataclasses
 import re
 import runpy
 import subprocess
@@ -14,6 +15,14 @@ TABLE = (ROOT / "tests" / "suites.toml").read_text()
 TIERS, SUITES = runner["load"](TABLE)
 
 
+@pytest.fixture(autouse=True)
+def executable(tmp_path, monkeypatch):
+    """The runner only hashes this file."""
+    (tmp_path / "hearth").write_text("one")
+    monkeypatch.setenv("HEARTH", str(tmp_path / "hearth"))
+    return tmp_path / "hearth"
+
+
 def suite(name, minutes=1, alone=False, run="true", needs=()):
     return runner["Suite"](name, about="", minutes=minutes, alone=alone, needs=needs, run=run)
 
@@ -23,8 +32,9 @@ def test_the_budgets_of_the_release_gate_fit_its_limit():
     assert gate.build_minutes + runner["planned_minutes"](runner["select"](["release"], SUITES)) <= gate.minutes
 
 
-def test_the_release_gate_needs_only_a_clone_and_tests_only_the_executable():
-    needs = [need for one in runner["select"](["release"], SUITES) for need in one.needs]
+@pytest.mark.parametrize("tier", ["release", "weekly"])
+def test_a_long_tier_needs_only_a_clone_and_tests_only_the_executable(tier):
+    needs = [need for one in runner["select"]([tier], SUITES) for need in one.needs]
     assert not any(need.sources for need in needs)
     assert {name for need in needs for name in need.requires} <= {"micromamba"}
 
@@ -54,13 +64,14 @@ def test_each_suite_that_a_file_names_exists():
     assert [line for line in found.stdout.splitlines() if line.partition("=")[2] not in known] == []
 
 
-def test_the_report_has_each_result_and_names_slow_and_skipped_tests(tmp_path):
+def test_the_report_has_each_result_and_names_slow_skipped_and_failed_tests(tmp_path):
     (tmp_path / "junit").write_text("""<testsuites><testsuite>
         <testcase classname="a" name="fast" time="1"/>
         <testcase classname="a" name="slow" time="30"/>
         <testcase classname="a" name="long" time="30"><properties><property name="budget_seconds" value="120"/></properties></testcase>
         <testcase classname="a" name="python" time="0"><skipped message="no Terraform"/></testcase>
         <testcase classname="a" name="rust" time="0"><system-err>*** SKIPPED: no KVM ***</system-err></testcase>
+        <testcase classname="a" name="wrong" time="0"><failure message="assert 1 == 2&#10;details"/></testcase>
         </testsuite></testsuites>""")
     suites = [
         suite("good", run=f"cp {tmp_path}/junit $RESULTS/one.xml"),
@@ -73,21 +84,58 @@ def test_the_report_has_each_result_and_names_slow_and_skipped_tests(tmp_path):
 
     rows = re.findall(r"^\| (\w+) \| ([\w ]+) \|", report, re.M)[1:]
     assert rows == [("good", "passed"), ("bad", "FAILED"), ("absent", "not run")]
-    assert re.findall(r"^- (.*)", report, re.M) == ["a::slow: 30 s of 20", "a::python: no Terraform", "a::rust: no KVM"]
-    assert len((tmp_path / "times.tsv").read_text().splitlines()) == 1 + 5
+    named = ["a::slow: 30 s of 20", "a::python: no Terraform", "a::rust: no KVM", "a::wrong: assert 1 == 2"]
+    assert re.findall(r"^- (.*)", report, re.M) == named
+    assert len((tmp_path / "times.tsv").read_text().splitlines()) == 1 + 6
 
 
-def test_a_pass_no_longer_counts_after_a_shipped_file_has_changed(tmp_path):
+def status_after_run(one, folder):
+    runner["run_suite"](one, folder, label=None, has_deadline=False)
+    return runner["current_result"](one, folder).status
+
+
+@pytest.mark.parametrize("changed", ["hearth", "old", "chart/values", "package", "PYTEST_ADDOPTS", "commands"])
+def test_a_pass_is_outdated_after_a_change_of_what_it_tested_or_wrote(tmp_path, monkeypatch, changed):
     (tmp_path / "chart").mkdir()
-    (tmp_path / "chart/values").write_text("one")
-    packaged = suite("packaged", needs=[runner["Need"](inputs=[tmp_path / "chart"])])
-    runner["run_suite"](packaged, tmp_path / "results", label=None, has_deadline=False)
-    assert runner["has_passed"](packaged, tmp_path / "results")
-    (tmp_path / "chart/values").write_text("two")
-    assert not runner["has_passed"](packaged, tmp_path / "results")
+    for file in ("old", "chart/values"):
+        (tmp_path / file).write_text("one")
+    monkeypatch.setenv("HEARTH_OLD", str(tmp_path / "old"))
+    monkeypatch.setenv("PYTEST_ADDOPTS", "-k some")
+    need = runner["Need"](inputs=[tmp_path / "chart"], outputs=[tmp_path / "package"])
+    packaged = suite("packaged", run=f"echo one >{tmp_path}/package", needs=[need])
+    assert status_after_run(packaged, tmp_path / "results") == "passed"
+
+    if changed == "commands":
+        packaged = dataclasses.replace(packaged, run="false")
+    elif changed.isupper():
+        monkeypatch.delenv(changed)
+    else:
+        (tmp_path / changed).write_text("two")
+    assert runner["current_result"](packaged, tmp_path / "results").status == "outdated"
 
 
-@pytest.mark.parametrize(("name", "variables"), [("nothing", {}), ("e2e", {"HEARTH": "/none"}), ("apps", {})])
-def test_a_wrong_request_fails_before_the_build_with_one_line(name, variables):
-    done = subprocess.run([sys.executable, ROOT / "scripts/suites.py", name], env=variables, capture_output=True)
+def test_a_suite_during_which_the_executable_changed_has_tested_neither(tmp_path, executable):
+    replacing = suite("replacing", run="echo two >$HEARTH")
+    assert status_after_run(replacing, tmp_path / "results") == "outdated"
+    executable.write_text("one")
+    assert not runner["has_passed"](replacing, tmp_path / "results")
+
+
+def test_a_suite_that_skipped_every_test_has_not_run(tmp_path):
+    junit = '<testsuite><testcase name="a"><skipped message="no Terraform"/></testcase></testsuite>'
+    assert status_after_run(suite("skipping", run=f"echo '{junit}' >$RESULTS/a.xml"), tmp_path / "results") == "not run"
+
+
+@pytest.mark.parametrize(
+    ("names", "variables"),
+    [
+        (["nothing"], {}),
+        (["e2e"], {"HEARTH": "/none"}),
+        (["upgrade"], {"HEARTH_OLD": "/none"}),
+        (["apps"], {}),
+        (["release", "weekly"], {}),
+    ],
+)
+def test_a_wrong_request_fails_before_the_build_with_one_line(names, variables):
+    done = subprocess.run([sys.executable, ROOT / "scripts/suites.py", *names], env=variables, capture_output=True)
     assert (done.returncode, done.stdout, len(done.stderr.splitlines())) == (1, b"", 1)
