@@ -15,7 +15,8 @@ skipped() { echo "$*" >>"$RESULTS/skipped"; }
 junit_option() { echo "--junitxml=$(mktemp -u "$RESULTS/pytest-XXXX.xml")"; }
 pytest() { run_python -m pytest -q "$(junit_option)" "$@"; }
 
-# Installs SAM CLI, CDK and Terraform. Without micromamba, Debian 12 can run neither CDK nor Terraform, and their tests are skipped.
+# Installs SAM CLI, CDK, Terraform and the tests' npm packages.
+# Without micromamba, Debian 12 can run neither CDK nor Terraform, and their tests are skipped.
 install_deployment_tools() {
   if has micromamba; then
     has_new_node || run scripts/tool node-22 --install
@@ -52,9 +53,10 @@ rust_tests() {
 }
 
 # e2e_tests MARKS PATH...: each process runs one file at a time. tests/e2e/conftest.py orders the files.
+# A test that hangs prints the stacks of its threads after nine minutes, and fails after ten.
 e2e_tests() {
   HEARTH_TEST_RUNTIMES="python3.11 provided.al2023 nodejs22.x" pytest --numprocesses "$TEST_JOBS" --dist loadfile --no-loadscope-reorder \
-    --ignore=tests/e2e/{extremes,brokers,sdks} -m "$@"
+    -o faulthandler_timeout=540 --timeout 600 --ignore=tests/e2e/{extremes,brokers,sdks} -m "$@"
 }
 
 # Runs the seeds that once failed, two seeds twice (one with events, one without), and the first $1.

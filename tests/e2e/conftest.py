@@ -2,13 +2,12 @@
 
 import collections
 import datetime
-import shutil
 import time
 
 import pytest
 
-from support.sdks import BUILD_SECONDS, NODE, OUT, SOURCES, needed, run
 from support.stand_in import StandIn
+from support.tools import node_modules
 
 
 @pytest.hookimpl(trylast=True)
@@ -29,35 +28,15 @@ def same_month():
 
 
 @pytest.fixture(scope="module")
-def javascript(request):
-    """A folder with the programs and the packages that they import: those are looked for beside them alone."""
-    needed("node", "npm")
-    version = run(["node", "--version"], 60).strip()
-    if int(version.lstrip("v").split(".")[0]) < NODE:
-        pytest.skip(f"node {version}, and the SDK asks for {NODE}")
-    # Each module has its own folder, because `npm ci` empties it and suites run side by side.
-    out = OUT / f"js-{request.path.stem}"
-    out.mkdir(parents=True, exist_ok=True)
-    lock = (SOURCES / "js" / "package-lock.json").read_bytes()
-    stamp = out / ".installed"
-    for old in out.glob("*.mjs"):
-        old.unlink()
-    for source in (SOURCES / "js").iterdir():
-        shutil.copy(source, out)
-    if not stamp.exists() or stamp.read_bytes() != lock:
-        run(["npm", "ci", "--no-audit", "--no-fund"], BUILD_SECONDS, cwd=out)
-        stamp.write_bytes(lock)
-    return out
+def javascript():
+    """The folder with the programs for the SDK for JavaScript, and with their packages."""
+    return node_modules("js").parent
 
 
 @pytest.fixture(scope="module")
-def provider_folder(worker_id):
-    """The installed OpenID Connect provider. Each test process has its own, because `npm ci` empties the folder."""
-    needed("node", "npm")
-    folder = OUT / f"oidc-{worker_id}"
-    shutil.copytree(SOURCES / "oidc", folder, dirs_exist_ok=True)
-    run(["npm", "ci", "--no-audit", "--no-fund"], BUILD_SECONDS, cwd=folder)
-    return folder
+def provider_folder():
+    """The installed OpenID Connect provider."""
+    return node_modules("oidc").parent
 
 
 @pytest.fixture(scope="module")

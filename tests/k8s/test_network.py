@@ -6,14 +6,8 @@ for it. PEER is the HOST:PORT of a server in that network.
 
 import os
 
-import pytest
-
 from chart import client
-from support.harness import create, invoke, until
-
-pytestmark = pytest.mark.skipif(
-    not (os.environ.get("NETWORK") and os.environ.get("PEER")), reason="NETWORK and PEER are not set"
-)
+from support.harness import collected_if, create, invoke, until
 
 APP = """
 import socket
@@ -26,6 +20,7 @@ def handler(event, context):
 """
 
 
+@collected_if(os.environ.get("NETWORK") and os.environ.get("PEER"))
 def test_a_function_reaches_the_network_of_an_additional_interface(release):
     print(release.operate(f"networks add factory {os.environ['NETWORK']}"))
     with release.forwarded() as env:

@@ -1,6 +1,9 @@
-"""Installs and runs deployment tools. As a program, it installs SAM CLI and CDK ahead of their tests."""
+"""Installs and runs deployment tools. As a program, it installs what the tests of every change would
+otherwise download."""
 
 import contextlib
+import fcntl
+import hashlib
 import os
 import shutil
 import signal
@@ -20,6 +23,8 @@ OFFLINE = {
     "CDK_DISABLE_CLI_TELEMETRY": "true",
     "CHECKPOINT_DISABLE": "1",
 }
+# By default, npm waits five minutes before it repeats a request that has stalled.
+NPM_CI = ["npm", "ci", "--no-audit", "--no-fund", "--fetch-timeout=60000", "--fetch-retries=5"]
 TERRAFORM_EXAMPLE = ROOT / "examples" / "terraform"
 # What scripts/tool installs.
 TOOLS = ROOT / "target" / "tools"
@@ -27,18 +32,23 @@ NO_TERRAFORM = "Terraform needs micromamba on PATH, or terraform and its provide
 
 
 def node_modules(name):
-    """The folder of the packages that tests/sdk/NAME pins."""
+    """The folder of the packages that tests/sdk/NAME pins. Its parent has a copy of the sources, which tests share."""
     needed("node", "npm")
     version = run(["node", "--version"], 60).strip()
     if int(version.lstrip("v").split(".")[0]) < NODE:
         pytest.skip(f"node {version}, and {name} needs {NODE}")
-    out = OUT / name
-    lock = (SOURCES / name / "package-lock.json").read_bytes()
-    stamp = out / ".installed"
-    if not stamp.exists() or stamp.read_bytes() != lock:
-        shutil.copytree(SOURCES / name, out, dirs_exist_ok=True)
-        run(["npm", "ci", "--no-audit", "--no-fund"], BUILD_SECONDS, cwd=out)
-        stamp.write_bytes(lock)
+    out, stamp = OUT / name, OUT / name / ".installed"
+    sources = [(path.name, path.read_bytes()) for path in sorted((SOURCES / name).rglob("*")) if path.is_file()]
+    digest = hashlib.sha256(repr(sources).encode()).hexdigest()
+
+    OUT.mkdir(parents=True, exist_ok=True)
+    with open(OUT / f"{name}.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not stamp.exists() or stamp.read_text() != digest:
+            shutil.rmtree(out, ignore_errors=True)
+            shutil.copytree(SOURCES / name, out)
+            run(NPM_CI, BUILD_SECONDS, cwd=out)
+            stamp.write_text(digest)
     return out / "node_modules"
 
 
@@ -67,7 +77,7 @@ class Project:
         self.prefix = []
 
     def under_exec(self):
-        """Runs the tools with HTTPS, which the bucket of `cdk bootstrap` demands."""
+        """Runs the tools with HTTPS, which the buckets of CDK, the SAM CLI and osls demand."""
         self.prefix = [HEARTH, "exec", "--data-dir", self.cluster.data, "--"]
         return self
 
@@ -177,6 +187,7 @@ class Terraform:
 
 if __name__ == "__main__":
     venv(SAM)
-    # The test is skipped too, and reports the reason.
+    # The tests are skipped too, and report the reason.
     with contextlib.suppress(pytest.skip.Exception):
-        node_modules("cdk")
+        for name in ("cdk", "js", "oidc"):
+            node_modules(name)

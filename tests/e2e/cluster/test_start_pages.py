@@ -35,9 +35,9 @@ def prepared_reader(reader):
     return reader
 
 
-@pytest.mark.promise("the README's commands work")
+@pytest.mark.promise("the README's commands work, and need no internet access")
 def test_the_commands_of_the_readme_work(reader):
-    assert '"Hello from hello"' in reader.follow(ROOT / "README.md")
+    assert '"Hello from first"' in reader.follow(ROOT / "README.md")
 
 
 def test_each_start_page_with_commands_has_a_test():
@@ -45,7 +45,7 @@ def test_each_start_page_with_commands_has_a_test():
     assert runnable == {*FIRST_PAGES, *SLOW_PAGES}
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_the_commands_of_the_start_pages_work(reader):
     reader.install("hearth", HEARTH)
     (reader.checkout / "proto").symlink_to(ROOT / "proto")

@@ -46,7 +46,7 @@ def app(environ, start_response):
 
 def test_sam(cluster, name, tmp_path):
     home = venv(SAM)
-    sam, project = home / "bin/sam", Project(tmp_path, cluster)
+    sam, project = home / "bin/sam", Project(tmp_path, cluster).under_exec()
     # Without a location, the tool would fetch the same starter project from the internet.
     starter = next(home.glob("lib/*/site-packages/samcli/lib/init/templates/cookiecutter-aws-sam-hello-python"))
     choices = {"project_name": name, "runtime": "python3.11", "architectures": {"value": ["x86_64"]}}
@@ -79,7 +79,7 @@ def test_sam(cluster, name, tmp_path):
 
 
 def test_sam_deletes_nested_stacks(cluster, name, tmp_path):
-    sam, project = venv(SAM) / "bin/sam", Project(tmp_path, cluster)
+    sam, project = venv(SAM) / "bin/sam", Project(tmp_path, cluster).under_exec()
     (tmp_path / "child.yaml").write_text(
         f"Resources: {{Queue: {{Type: AWS::SQS::Queue, Properties: {{QueueName: {name}}}}}}}"
     )
@@ -149,7 +149,7 @@ def test_serverless_framework(cluster, name, tmp_path):
     (tmp_path / "serverless.yml").write_text(SERVERLESS.format(name=name))
     code = tmp_path / "app.py"
     code.write_text(HELLO)
-    project = Project(tmp_path, cluster, SLS_TELEMETRY_DISABLED="1")
+    project = Project(tmp_path, cluster, SLS_TELEMETRY_DISABLED="1").under_exec()
     osls = node_modules("osls") / ".bin" / "osls"
     output = project.tell(osls, "deploy")
     url = next(word for word in output.split() if word.startswith("http") and "execute-api" in word)
