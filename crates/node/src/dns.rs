@@ -213,11 +213,12 @@ impl DnsServer {
     pub async fn bind(addr: SocketAddr) -> io::Result<Self> {
         let mut upstream = Upstream::system();
         upstream.servers.retain(|server| *server != addr);
+        let tcp = TcpListener::bind(addr).await?;
         Ok(Self {
             udp: UdpSocket::bind(addr).await?,
-            tcp: TcpListener::bind(addr).await?,
+            marker: PortMarker::new(tcp.local_addr()?.port()),
+            tcp,
             upstream,
-            marker: PortMarker::new(addr.port()),
         })
     }
 
