@@ -162,7 +162,7 @@ def test_a_primary_whose_patroni_hangs_is_stopped_before_another_takes_over(clus
     other = next(one for one in machines if one is not primary)
     primary.run("systemctl kill --kill-whom=main --signal=STOP hearth-patroni")
     until(lambda: "Leader" != copies(other).get(primary.address), "its lease has ended", every=0.2)
-    with inside(cluster.office), pytest.raises(ConnectionRefusedError):
+    with inside(other.name), pytest.raises(ConnectionRefusedError):
         socket.create_connection((primary.address, 7700), 5).close()
     primary.run("systemctl kill --kill-whom=main --signal=CONT hearth-patroni")
     assert_database_is_on(*machines)

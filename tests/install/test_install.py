@@ -2,11 +2,13 @@
 
 The tests of this file run in order, and those with the fixture `three` continue with one cluster."""
 
+import contextlib
 import itertools
 import json
 import os
 import pathlib
 import re
+import resource
 import shutil
 import signal
 import socket
@@ -25,7 +27,8 @@ import botocore.exceptions
 import pytest
 
 from machines import site
-from support.harness import ROOT, Threads, create, invoke, until
+from support import namespaces
+from support.harness import ROOT, Threads, create, invoke, until, until_equal
 from support.namespaces import inside
 from support.principals import error_of
 from support.stack_cases import trust
@@ -57,6 +60,8 @@ def handler(event, context):
 """
 PACK = "/var/lib/hearth/packs/postgres/bin"
 PATRONICTL = f"{PACK}/patronictl -c /etc/hearth/database/patroni.yaml"
+SERVER_CERTIFICATE = "/etc/hearth/database/server.pem"
+DATABASE_PORTS = [7700, 7701, 7702, 7703]
 DEPLOY_ALBUM = """
 import os, pathlib, sys, types, boto3
 from support import album
@@ -123,6 +128,66 @@ def assert_database_is_on(*machines):
     for machine in machines:
         url = machine.file("/var/lib/hearth/storage/tls/postgres.url")
         until(lambda: re.findall(r"([\d.]+):7700", url.read_text()) == addresses, "the URL has these machines")
+
+
+def request(machine, certificate, url, **options):
+    """Sends a request from a machine with a controller, and returns its status."""
+    context = ssl.create_default_context(cafile=machine.file("/etc/hearth/ca/ca.pem"))
+    context.load_cert_chain(certificate)
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context))
+    with inside(machine.name):
+        return opener.open(urllib.request.Request(url, **options), timeout=10).status
+
+
+def open_ports(namespace, machine, ports=DATABASE_PORTS):
+    """Returns the ports of a machine to which root can connect from a network namespace."""
+
+    def is_open(port):
+        with inside(namespace), socket.socket() as connection:
+            connection.settimeout(5)
+            return connection.connect_ex((machine.address, port)) == 0
+
+    return [port for port in ports if is_open(port)]
+
+
+@contextlib.contextmanager
+def idle_connections(namespace, machine, port, count):
+    """Tries to open `count` connections that send nothing, and yields how many are accepted."""
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    with contextlib.ExitStack() as connections:
+        accepted = 0
+        with inside(namespace):
+            for _ in range(count):
+                with contextlib.suppress(ConnectionRefusedError):
+                    connections.enter_context(socket.create_connection((machine.address, port), 30))
+                    accepted += 1
+                    # Patroni's backlog is short, and a dropped packet costs a second.
+                    time.sleep(0.005)
+        yield accepted
+
+
+@contextlib.contextmanager
+def container_on(machine):
+    """Yields a network namespace whose connections leave with the machine's address, like those of a function."""
+    name, link = f"{machine.name}-container", "hearthtest"
+    namespaces.run("ip", "netns", "add", name)
+    try:
+        for namespace, command in [
+            (machine.name, f"link add {link} type veth peer name eth0 netns {name}"),
+            (machine.name, f"addr add 172.17.0.1/24 dev {link}"),
+            (machine.name, f"link set {link} up"),
+            (name, "addr add 172.17.0.2/24 dev eth0"),
+            (name, "link set eth0 up"),
+            (name, "route add default via 172.17.0.1"),
+        ]:
+            namespaces.run("ip", "-n", namespace, *command.split())
+        chain = "type nat hook postrouting priority 100; ip saddr 172.17.0.2 masquerade;"
+        machine.run(f"nft 'table ip container {{ chain postrouting {{ {chain} }}; }}'")
+        yield name
+        machine.run("nft delete table ip container")
+    finally:
+        namespaces.run("ip", "netns", "del", name)
 
 
 class Site:
@@ -287,26 +352,17 @@ def test_only_storage_nodes_open_the_database_and_no_node_opens_etcd(three):
     for role, user in [("storage", "postgres"), ("worker", "hearth"), ("gateway", "hearth")]:
         assert "certificate authentication failed" in psql(role, user).stderr
 
-    def request(certificate, url, **options):
-        context = ssl.create_default_context(cafile=first.file("/etc/hearth/ca/ca.pem"))
-        context.load_cert_chain(first.file(certificate))
-        opener = urllib.request.build_opener(
-            urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context)
-        )
-        with inside(three.office):
-            return opener.open(urllib.request.Request(url, **options), timeout=10).status
-
-    worker = "/var/lib/hearth/worker/tls/node.pem"
+    worker = first.file("/var/lib/hearth/worker/tls/node.pem")
     for url in ("https://10.0.0.1:7702/version", "https://10.0.0.1:7703/members"):
-        assert request("/etc/hearth/database/server.pem", url) == 200
+        assert request(three[2], first.file(SERVER_CERTIFICATE), url) == 200
         with pytest.raises(OSError):
-            request(worker, url)
+            request(three[2], worker, url)
     with pytest.raises(OSError, match="401"):
-        request(worker, "https://10.0.0.1:7701/reload", data=b"")
+        request(three[2], worker, "https://10.0.0.1:7701/reload", data=b"")
 
 
 def test_the_database_gets_a_new_certificate_when_one_is_due(three):
-    first, path = three[1], "/etc/hearth/database/server.pem"
+    first, path = three[1], SERVER_CERTIFICATE
     before = first.file(path).read_text()
     first.run("sed -i 's/^issued_ms = .*/issued_ms = 1/' /etc/hearth/database/certificate.toml")
     until(lambda: first.file(path).read_text() != before, "a new certificate")
@@ -314,7 +370,7 @@ def test_the_database_gets_a_new_certificate_when_one_is_due(three):
     context.load_cert_chain(first.file(path))
 
     def has_loaded_it(port):
-        with inside(three.office), socket.create_connection(("10.0.0.1", port), 5) as connection:
+        with inside(three[2].name), socket.create_connection(("10.0.0.1", port), 5) as connection:
             if port == 7700:
                 # PostgreSQL's request for TLS.
                 connection.sendall(bytes.fromhex("0000000804d2162f"))
@@ -334,6 +390,54 @@ def test_functions_reach_no_port_of_the_database(three):
         create(three.client(1), "scanner", {"app.py": PORT_SCANNER}, role=role, Timeout=30)
         ports = [[f"10.0.0.{number}", port] for number in (1, 2, 3) for port in range(7700, 7704)]
         assert invoke(three.client(1), "scanner", [*ports, ["10.0.0.254", 7704]])[1] == [["10.0.0.254", 7704]]
+
+
+def test_other_hosts_users_and_containers_reach_no_port_of_the_database(three):
+    first, second = three[1], three[2]
+    for machine in (first, second, three[3]):
+        assert open_ports(second.name, machine) == DATABASE_PORTS
+        assert open_ports(three.office, machine) == []
+    with container_on(second) as container:
+        for machine in (first, second):
+            assert open_ports(container, machine, [7400, *DATABASE_PORTS]) == [7400]
+
+    for user, expected in [("nobody", []), ("hearth-gateway", []), ("hearth-storage", [7700])]:
+        for machine in (first, second):
+            connect = f"setpriv --reuid={user} bash -c 'exec 3<>/dev/tcp/{machine.address}/%d'"
+            assert [port for port in DATABASE_PORTS if not first.run(connect % port, False).returncode] == expected
+
+    # The reload of a host's firewall deletes all tables.
+    first.run("nft flush ruleset")
+    until_equal(lambda: open_ports(three.office, first), [], "the table is restored", every=1)
+    assert "only the cluster's machines reach" in first.run("hearth doctor", check=False).stdout
+
+
+def test_idle_connections_do_not_stop_postgresql(three):
+    first, second = three[1], three[2]
+    move_primary_to(first)
+    assert_database_is_on(first, second, three[3])
+    pid_file = first.file("/var/lib/hearth/database/postgres/postmaster.pid")
+    pid = pid_file.read_text().split()[0]
+    with idle_connections(second.name, first, 7701, 1100) as accepted:
+        assert 20 < accepted <= 32
+        assert request(three[3], first.file(SERVER_CERTIFICATE), "https://10.0.0.1:7701/primary") == 200
+
+    # Without the table, Patroni still has enough descriptors.
+    first.run("systemctl stop hearth-database; nft delete table inet hearth_database")
+    assert "any host can connect" in first.run("hearth doctor", check=False).stdout
+    with idle_connections(three.office, first, 7701, 1100) as accepted:
+        assert accepted == 1100
+        # The watchdog would act after 15 seconds.
+        time.sleep(20)
+        assert pid_file.read_text().split()[0] == pid
+
+    # As at a boot, a server loads the table before it opens its ports.
+    first.run("systemctl restart hearth-etcd")
+    until_equal(lambda: open_ports(second.name, first), DATABASE_PORTS, "etcd has started", every=1)
+    assert open_ports(three.office, first) == []
+    assert "new machines cannot reach" in first.run("hearth doctor", check=False).stdout
+    first.run("systemctl start hearth-database")
+    assert_database_is_on(first, second, three[3])
 
 
 def test_the_support_bundle_has_no_secret(three):
@@ -375,6 +479,7 @@ def test_a_machine_is_powered_off_under_load_and_a_fourth_joins(three):
     first.run("hearth leave --machine 3")
     assert members(first) == [11, 12, 13, 21, 22, 23, 41, 42, 43]
     assert_database_is_on(first, three[2], fourth)
+    until(lambda: "10.0.0.3" not in first.run("nft --terse list table inet hearth_database").stdout, "its ports close")
 
 
 def test_both_keys_are_rotated_as_documented(three):
@@ -487,6 +592,8 @@ def test_a_rejected_join_leaves_no_member_and_a_second_try_works(three):
         list(new.file("/etc/hearth").iterdir()) == []
         and new.run("systemctl list-units -q 'hearth@*' 'hearth-*'").stdout == ""
     )
+    assert "hearth_database" not in new.run("nft list tables").stdout
+    until_equal(lambda: open_ports(new.name, first), [], "the ports are closed to it", every=1)
     new.rejects(command, "was used already")
 
 
@@ -500,6 +607,7 @@ def test_a_machine_with_only_a_worker_has_no_secret(three):
         "machine.toml",
         "worker.toml",
     ]
+    assert open_ports(new.name, first) == []
     new.rejects("hearth token create", "on a machine with a controller")
     assert "3 of 3 controllers respond" in new.run("hearth doctor").stdout
     new.run("touch /var/lib/hearth/storage/other")
@@ -507,6 +615,17 @@ def test_a_machine_with_only_a_worker_has_no_secret(three):
     until(
         lambda: members(first) == before or not first.run(f"hearth leave --machine {number}"), "it is removed", every=1
     )
+
+
+def test_a_machine_without_a_controller_reaches_only_postgresql_until_it_is_revoked(three):
+    first, new = three[1], three[5]
+    number = int(re.search(r"is number (\d+)", new.run(join_command(first, "--machine-roles gateway")).stdout)[1])
+    until_equal(lambda: open_ports(new.name, first), [7700], "its storage node is admitted", every=1)
+    with inside(three.office):
+        three.client(5, "s3").list_buckets()
+    new.run("hearth leave")
+    first.run(f"hearth revoke storage {10 * number + 4}")
+    until_equal(lambda: open_ports(new.name, first), [], "the port is closed to it", every=1)
 
 
 def test_a_cluster_with_other_settings_is_created_and_deleted(three):

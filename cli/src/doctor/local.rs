@@ -10,7 +10,8 @@ use hearth_worker::runtimes;
 use hearth_worker::sandbox::native::diagnose_host;
 
 use super::Report;
-use crate::machine::{DATA_DIR, LocalNode, Machine, probe, systemd};
+use crate::machine::database::{self, MAINTAIN_UNIT, firewall};
+use crate::machine::{ClusterSettings, DATA_DIR, LocalNode, Machine, probe, systemd};
 
 /// The free space below which a disk gets a warning, in bytes.
 const DISK_LOW_BYTES: u64 = 5 << 30;
@@ -59,6 +60,9 @@ pub(super) async fn check(
     }
     report.otherwise_ok("certificates", "valid, and not due for renewal");
     check_disks(report, &nodes);
+    if database::runs_on(machine, &ClusterSettings::load()?) {
+        check_database_ports(report).await;
+    }
     for dir in nodes.iter().filter_map(|node| node.runtimes_dir.as_ref()) {
         check_packs(report, dir);
     }
@@ -114,6 +118,24 @@ async fn check_node(report: &mut Report, node: &LocalNode, installed: &Path) {
             text,
             "`hearth upgrade`, with the newer executable",
         );
+    }
+}
+
+async fn check_database_ports(report: &mut Report) {
+    let fix =
+        format!("`systemctl restart {MAINTAIN_UNIT}`; `journalctl -u {MAINTAIN_UNIT}` has details");
+    let is_active = systemd::run("systemctl", &["is-active", MAINTAIN_UNIT])
+        .await
+        .is_ok();
+    if let Err(error) = firewall::list_table().await {
+        let text = format!("any host can connect to its ports: {error:#}");
+        report.warn("database", text, fix);
+    } else if is_active {
+        report.ok("database", "only the cluster's machines reach its ports");
+    } else {
+        let text =
+            format!("new machines cannot reach its ports, because {MAINTAIN_UNIT} is stopped");
+        report.warn("database", text, fix);
     }
 }
 

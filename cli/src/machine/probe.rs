@@ -39,6 +39,8 @@ pub(crate) struct ControllerReport {
     pub(crate) backups: Option<pb::BackupStatus>,
     /// The names of revoked nodes.
     pub(crate) revoked: Vec<String>,
+    /// Only the certificate of a controller gets them, and not from an earlier release.
+    pub(crate) recent_callers: Option<pb::RecentCallers>,
 }
 
 /// Returns the body of a page on a node's admin port, whatever its status.
@@ -112,6 +114,7 @@ pub(super) async fn query(net: &SharedNet, address: &str) -> anyhow::Result<Cont
         members: reply.controllers,
         backups: reply.backups,
         revoked: reply.revoked,
+        recent_callers: reply.recent_callers,
     })
 }
 

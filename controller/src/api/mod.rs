@@ -5,6 +5,7 @@ pub(crate) mod admin;
 pub(crate) mod authorizer;
 pub(crate) mod backup;
 mod batch;
+pub(crate) mod callers;
 pub(crate) mod catalog;
 pub(crate) mod code;
 pub(crate) mod control;

@@ -17,6 +17,7 @@ use hearth_proto::status::to_status;
 use pb::trust_server::Trust;
 use tonic::{Request, Response, Status};
 
+use super::callers::RecentCallers;
 use super::operations::Operations;
 use super::readers::Readers;
 use crate::enrollment::{MACHINE_ROLE, token_roles};
@@ -43,6 +44,7 @@ pub(crate) struct TrustService {
     pub(crate) certificate_life: Duration,
     pub(crate) operations: Operations,
     pub(crate) readers: Readers,
+    pub(crate) callers: RecentCallers,
     pub(crate) backups: crate::backup::BackupMetrics,
 }
 
@@ -262,8 +264,11 @@ impl Trust for TrustService {
 
     async fn bundle(
         &self,
-        _request: Request<pb::BundleRequest>,
+        request: Request<pb::BundleRequest>,
     ) -> Result<Response<pb::BundleReply>, Status> {
+        let now_ms = self.operations.clock.monotonic_ms();
+        let peer = request.extensions().get::<Peer>();
+        let recent_callers = peer.and_then(|peer| self.callers.on_call(peer, now_ms));
         let bundle = Self::bundle(self)?;
         // A controller that cannot sign still returns the trusted certificates.
         let authority = self.authority(bundle.clone()).await;
@@ -276,6 +281,7 @@ impl Trust for TrustService {
             has_leader: self.operations.consensus.leadership().leader.is_some(),
             revoked: self.revoked_names(),
             backups: Some(self.backups.status()),
+            recent_callers,
         }))
     }
 

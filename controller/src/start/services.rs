@@ -14,6 +14,7 @@ use tonic::service::Routes;
 use super::{BlobStores, ControllerComponents};
 use crate::api::admin::AdminService;
 use crate::api::backup::BackupService;
+use crate::api::callers::RecentCallers;
 use crate::api::catalog::CatalogService;
 use crate::api::code::BlobsService;
 use crate::api::control::ControlService;
@@ -251,6 +252,7 @@ impl ControllerComponents {
             ca_key: self.options.tls.ca_key.clone(),
             machine_dir: self.options.machine_dir.clone(),
             certificate_life: self.options.tls.certificate_life.0,
+            callers: RecentCallers::new(operations.clock.monotonic_ms()),
             operations,
             readers,
             backups: self.backup_metrics.clone(),

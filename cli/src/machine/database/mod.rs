@@ -8,6 +8,7 @@
 mod api;
 mod certificate;
 pub(crate) mod copies;
+pub(crate) mod firewall;
 mod member;
 mod repair;
 mod rules;
@@ -24,6 +25,7 @@ use hearth_node::NodeEnv;
 use hearth_node::tls::NodeRole;
 use hearth_worker::runtimes::install::Installer;
 
+use self::firewall::Firewall;
 use self::member::Member;
 use self::repair::{RepairArgs, Standby};
 use self::rules::Host;
@@ -49,7 +51,7 @@ const USER: &str = "hearth-database";
 /// The host name that only the certificates of the database's servers have.
 const CERTIFICATE_NAME: &str = "database.hearth.invalid";
 
-const MAINTAIN_UNIT: &str = "hearth-database.service";
+pub(crate) const MAINTAIN_UNIT: &str = "hearth-database.service";
 const PATRONI_UNIT: &str = "hearth-patroni.service";
 const ETCD_UNIT: &str = "hearth-etcd.service";
 /// The units in the order in which they stop.
@@ -63,7 +65,7 @@ const CHANGE_LIMIT_MS: u64 = 90_000;
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum DatabaseCommand {
-    /// Keep this machine's etcd, Patroni and certificate in line with the cluster. systemd runs it.
+    /// Keep this machine's etcd, Patroni, firewall and certificate in line with the cluster. systemd runs it.
     ///
     /// It also copies the database again if this machine's standby needs WAL that is deleted.
     Maintain,
@@ -84,9 +86,11 @@ pub(crate) async fn run(command: DatabaseCommand) -> anyhow::Result<()> {
                 number: machine.number,
                 address: machine.address,
             };
-            // The repair has its own loop, because it must also work without the controllers.
+            // The repair and the firewall have their own loops, because they must also work without
+            // the controllers, and while another command holds the lock.
             let repair = Box::pin(repair::run(|| Standby::on_machine(host)));
-            tokio::try_join!(Box::pin(maintain(&machine)), repair).map(drop)
+            let firewall = Box::pin(firewall::maintain(&machine));
+            tokio::try_join!(Box::pin(maintain(&machine)), repair, firewall).map(drop)
         }
         DatabaseCommand::Recover => recover(&database_machine()?).await,
         DatabaseCommand::RepairStandby(args) => {
@@ -106,7 +110,7 @@ fn database_machine() -> anyhow::Result<Machine> {
 }
 
 /// Whether a machine runs the database's servers.
-pub(super) fn runs_on(machine: &Machine, cluster: &ClusterSettings) -> bool {
+pub(crate) fn runs_on(machine: &Machine, cluster: &ClusterSettings) -> bool {
     cluster.database == Some(DatabaseKind::Managed) && machine.has(NodeRole::Controller)
 }
 
@@ -269,6 +273,12 @@ pub(super) async fn start(machine: &Machine) -> anyhow::Result<()> {
         setup::write(Path::new(PACK_SOURCE_FILE), &source, 0o644)?;
     }
     println!("Starting the database");
+    // The ports are closed before the servers first open them.
+    if !is_enabled(MAINTAIN_UNIT)
+        && let Err(error) = Box::pin(Firewall::default().refresh(machine)).await
+    {
+        println!("  warning: the database's ports are not protected: {error:#}");
+    }
     enable(MAINTAIN_UNIT).await?;
     for unit in UNITS {
         if is_enabled(unit) {
@@ -304,6 +314,9 @@ pub(super) async fn withdraw(machine: &Machine) -> anyhow::Result<()> {
 pub(super) async fn stop() -> anyhow::Result<()> {
     for unit in UNITS {
         disable(unit).await?;
+    }
+    if let Err(error) = firewall::remove().await {
+        println!("  warning: the database's firewall may remain: {error:#}");
     }
     Ok(())
 }

@@ -11,6 +11,8 @@ restapi:
   keyfile: @CONFIG@/server.pem
   cafile: @CONFIG@/ca.pem
   verify_client: required
+  # Even an idle connection takes a thread. The firewall admits 32 from each of up to five machines.
+  thread_pool_size: 160
   # Patroni accepts the certificate of every node, so changes also need a password.
   authentication: {password: "@PASSWORD@", username: hearth}
 ctl:

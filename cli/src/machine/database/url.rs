@@ -48,9 +48,13 @@ pub(crate) fn follow_members(options: &NodeOptions) -> Option<AbortOnDropHandle<
 async fn refresh(mut controllers: Vec<String>, tls_dir: &Path) -> anyhow::Result<()> {
     add_remembered_controllers(&mut controllers, tls_dir);
     let net = operator::net_from_dir(tls_dir, NodeRole::Controller)?;
-    for address in controllers {
-        // Harmless: the next controller is asked, and it is an error if none responds.
-        if let Ok(report) = probe::query(&net, &address).await
+    // All controllers are asked, because the database's firewall admits the addresses that they see.
+    let queries = controllers
+        .iter()
+        .map(|address| probe::query(&net, address));
+    for response in futures::future::join_all(queries).await {
+        // Harmless: the next response is used, and it is an error if there is none.
+        if let Ok(report) = response
             && report.has_leader
         {
             return write_url(&report.members, tls_dir);
