@@ -47,6 +47,75 @@ def handler(event, context):
     return [open(event["path"]).read(), os.stat(event["path"]).st_uid]
 """
 
+SET_ID_APP = """
+import ctypes, errno, os, platform, shutil, stat, struct, subprocess
+libc = ctypes.CDLL(None, use_errno=True)
+HERE, CREATE = -100, os.O_CREAT | os.O_WRONLY
+
+def call(number, *arguments):
+    if libc.syscall(number, *(ctypes.c_long(one) if isinstance(one, int) else one for one in arguments)) < 0:
+        raise OSError(ctypes.get_errno(), "")
+
+def existing(path):
+    os.close(os.open(path, CREATE, 0o755))
+    return path
+
+def unnamed(path, mode):
+    descriptor = os.open(".", os.O_TMPFILE | os.O_WRONLY, mode)
+    os.link(f"/proc/self/fd/{descriptor}", path, src_dir_fd=descriptor, follow_symlinks=True)
+
+def from_tmp(path, mode):
+    os.chmod(existing(b"/tmp/" + path), mode)
+    os.link(b"/tmp/" + path, path)
+
+WAYS = {
+    "fchmod": lambda path, mode: os.fchmod(os.open(path, CREATE), mode),
+    "fchmodat": lambda path, mode: os.chmod(existing(path), mode, dir_fd=os.open(".", os.O_RDONLY)),
+    "fchmodat2": lambda path, mode: call(452, HERE, existing(path), mode, 0),
+    "openat": lambda path, mode: os.open(path, CREATE, mode),
+    "openat2": lambda path, mode: call(437, HERE, path, struct.pack("3Q", CREATE, mode, 0), 24),
+    "mknodat": lambda path, mode: os.mknod(path, stat.S_IFREG | mode),
+    "unnamed": unnamed,
+    "link": from_tmp,
+}
+if platform.machine() == "x86_64":
+    WAYS |= {
+        "open": lambda path, mode: call(2, path, CREATE, mode),
+        "creat": lambda path, mode: call(85, path, mode),
+        "chmod": lambda path, mode: call(90, existing(path), mode),
+        "high bits": lambda path, mode: call(90, existing(path), 1 << 32 | mode),
+        "mknod": lambda path, mode: call(133, path, stat.S_IFREG | mode, 0),
+    }
+
+def outcome(way, *arguments):
+    try:
+        way(*arguments)
+    except OSError as error:
+        return errno.errorcode[error.errno]
+
+ORDINARY = '''
+mkdir -p tree/sub; echo x >tree/sub/run; chmod 750 tree/sub/run; chmod 1777 tree/sub
+cp -p tree/sub/run copy; cp -a tree tree2; install -m 711 copy installed; ln copy linked
+tar cf /tmp/tree.tar tree; mkdir unpacked; tar xpf /tmp/tree.tar -C unpacked
+stat -c %a copy installed tree2/sub unpacked/tree/sub/run
+'''
+
+def handler(event, context):
+    if "signal" in event:
+        os.kill(os.getpid(), event["signal"])
+    os.mkdir(event["directory"])
+    os.chdir(event["directory"])
+    errors = {
+        f"{name} {mode:o}": outcome(way, f"{name} {mode:o}".encode(), mode)
+        for name, way in WAYS.items() for mode in (0o755, 0o4755, 0o2755)
+    }
+    capability = struct.pack("5I", 0x02000001, 1 << 7, 0, 0, 0)
+    errors["capability"] = outcome(os.setxattr, existing("capability"), "security.capability", capability)
+    ordinary = subprocess.run(["sh", "-ec", ORDINARY], capture_output=True, text=True)
+    shutil.copytree("tree", "tree3")
+    return {"errors": errors, "ordinary": ordinary.stdout + ordinary.stderr}
+"""
+
 APP = """
 import os, time
 warm = 0
@@ -334,6 +403,28 @@ def test_sandboxes_of_all_drivers_share_a_file_system_as_one_user(cluster, clien
     assert invoke(client, "files-native", {"path": "/mnt/other", "text": "x"})[1] == "Permission denied"
     create(client, "files-read-only", {"app.py": FILES_APP}, **mounting(cluster, "read-only"))
     assert invoke(client, "files-read-only", {"path": "/mnt/data/all", "text": "x"})[1] == "Read-only file system"
+
+
+@pytest.mark.parametrize("driver", ["native", *RUNTIMES])
+def test_no_file_in_a_file_system_gets_a_set_id_bit_or_a_capability(cluster, client, shared, driver):
+    name = f"set-id-{driver}"
+    members = {"Tags": {"hearth:sandbox": driver}, "MemorySize": 512, "Timeout": 60, **mounting(cluster, "data")}
+    create(client, name, {"app.py": SET_ID_APP}, **members)
+    response, got = invoke(client, name, {"directory": f"/mnt/data/{name}"})
+    assert "FunctionError" not in response, got
+    files = list((shared / "data" / name).iterdir())
+    assert [path.name for path in files if path.stat().st_mode & 0o6000] == []
+    assert [path.name for path in files if "security.capability" in os.listxattr(path)] == []
+
+    # gVisor and older kernels lack some of these calls, and no link crosses a mount.
+    optional = {"fchmodat2": "ENOSYS", "openat2": "ENOSYS", "unnamed": "ENOTSUP", "link": "EXDEV"}
+    assert got["errors"].pop("capability") is not None
+    for attempt, error in got["errors"].items():
+        way, mode = attempt.rsplit(" ", 1)
+        expected = None if mode == "755" else "EPERM"
+        assert error in (expected, optional.get(way, expected)), got["errors"]
+    assert got["ordinary"].split() == ["750", "711", "1777", "750"]
+    assert "signal: terminated" in invoke(client, name, {"signal": 15})[1]["errorMessage"]
 
 
 @pytest.mark.parametrize("name", ["missing", "unmounted", "link"])

@@ -44,7 +44,7 @@ fn run() -> Result<Infallible, StepError> {
     let request: StartRequest = serde_json::from_slice(&buffer[..length])
         .map_err(io::Error::from)
         .step(|| "read the request".to_owned())?;
-    confine()?;
+    confine(&request)?;
     let (argv, env) = (c_strings(&request.argv)?, c_strings(&request.env)?);
     let cwd = c_string(&request.cwd)?;
     let runtime = RuntimeProgram {
@@ -70,7 +70,7 @@ fn c_strings(list: &[String]) -> Result<Vec<CString>, StepError> {
 }
 
 /// Sets up everything that the sandbox's programs inherit.
-fn confine() -> Result<(), StepError> {
+fn confine(request: &StartRequest) -> Result<(), StepError> {
     let null = File::open("/dev/null").step(|| "open /dev/null".to_owned())?;
     dup2_stdin(&null).step(|| "redirect standard input".to_owned())?;
     dup2_stderr(io::stdout()).step(|| "redirect standard error".to_owned())?;
@@ -83,7 +83,12 @@ fn confine() -> Result<(), StepError> {
     }
     prctl::set_dumpable(false).step(|| "become undumpable".to_owned())?;
     prctl::set_name(c"hearth-init").step(|| "set the process name".to_owned())?;
-    seccompiler::apply_filter(&seccomp::program())
+    let filter = if request.has_writable_file_system() {
+        seccomp::file_system_program()
+    } else {
+        seccomp::program()
+    };
+    seccompiler::apply_filter(&filter)
         .map_err(|_| io::Error::last_os_error())
         .step(|| "install the seccomp filter".to_owned())
 }

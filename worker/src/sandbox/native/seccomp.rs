@@ -13,7 +13,9 @@ mod oci;
 
 use std::collections::BTreeMap;
 
-use calls::{ALLOWED, ALLOWED_HERE, DENIED, DENIED_HERE, LAST_KNOWN, PRETENDED};
+use calls::{
+    ALLOWED, ALLOWED_HERE, DENIED, DENIED_HERE, LAST_KNOWN, MODE_CALLS, ModeCall, PRETENDED,
+};
 pub(crate) use oci::oci_profile;
 use seccompiler::sock_filter;
 
@@ -35,6 +37,12 @@ const NAMESPACE_FLAGS: u32 = (libc::CLONE_NEWNS
 /// functions do not need them.
 const FAMILIES: [libc::c_int; 3] = [libc::AF_UNIX, libc::AF_INET, libc::AF_INET6];
 
+/// The bits of a mode with which a program runs as its file's user or group.
+const SET_ID_BITS: u32 = libc::S_ISUID | libc::S_ISGID;
+/// The flags with which `open` creates a file. It ignores the mode without them.
+const CREATION_FLAGS: u32 =
+    (libc::O_CREAT | (libc::O_TMPFILE & !libc::O_DIRECTORY)).cast_unsigned();
+
 #[cfg(target_arch = "x86_64")]
 const ARCHITECTURE: u32 = 0xC000_003E;
 #[cfg(target_arch = "aarch64")]
@@ -55,7 +63,7 @@ const ERRNO: u32 = 0x0005_0000;
 /// is that of its low 32 bits on little-endian machines.
 const NUMBER: u32 = 0;
 const ARCH: u32 = 4;
-const ARGUMENT: [u32; 3] = [16, 24, 32];
+const ARGUMENT: [u32; 4] = [16, 24, 32, 40];
 
 /// The filter's decision about a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,6 +78,8 @@ enum Verdict {
     Socket,
     /// Allows `ioctl`, but no request that injects input into a terminal.
     Ioctl,
+    /// Allows a call that sets a file's mode, but not with [`SET_ID_BITS`].
+    Mode(ModeCall),
 }
 
 fn verdict_of_each_listed_call() -> BTreeMap<u32, Verdict> {
@@ -160,6 +170,20 @@ fn leaf(verdict: Verdict) -> Vec<sock_filter> {
             allow,
             reject(libc::EPERM),
         ],
+        Verdict::Mode(call) => {
+            let mut checks = Vec::new();
+            if let Some(flags) = call.flags {
+                checks.push(statement(LOAD, ARGUMENT[flags]));
+                checks.push(branch(JUMP_IF_ANY_BIT, CREATION_FLAGS, 0, 2));
+            }
+            checks.extend([
+                statement(LOAD, ARGUMENT[call.mode]),
+                branch(JUMP_IF_ANY_BIT, SET_ID_BITS, 1, 0),
+                allow,
+                reject(libc::EPERM),
+            ]);
+            checks
+        }
     }
 }
 
@@ -196,6 +220,23 @@ pub(crate) fn template_program() -> Vec<sock_filter> {
     compile(&listed)
 }
 
+/// Returns the filter for a sandbox that can write to an access point. Hosts may mount that
+/// directory without `nosuid`, so no file may get a set-user-id or set-group-id bit. A filter sees
+/// neither paths nor file types, so the rule also applies to `/tmp` and to directories.
+pub(crate) fn file_system_program() -> Vec<sock_filter> {
+    let mut listed = verdict_of_each_listed_call();
+    for (number, verdict) in &mut listed {
+        let number = libc::c_long::from(*number);
+        if let Some(call) = MODE_CALLS.iter().find(|call| call.number == number) {
+            *verdict = Verdict::Mode(*call);
+        } else if number == libc::SYS_openat2 {
+            // Its mode is behind a pointer. Programs fall back to `openat`, as on older kernels.
+            *verdict = Verdict::Reject(libc::ENOSYS);
+        }
+    }
+    compile(&listed)
+}
+
 fn compile(listed: &BTreeMap<u32, Verdict>) -> Vec<sock_filter> {
     let mut program = vec![
         statement(LOAD, ARCH),
@@ -212,7 +253,12 @@ mod tests {
     use super::*;
 
     /// Runs the program on one call, as the kernel would.
-    fn run(program: &[sock_filter], architecture: u32, number: u32, arguments: [u32; 3]) -> u32 {
+    fn run<const N: usize>(
+        program: &[sock_filter],
+        architecture: u32,
+        number: u32,
+        arguments: [u32; N],
+    ) -> u32 {
         let (mut accumulator, mut at) = (0, 0);
         loop {
             let instruction = &program[at];
@@ -270,6 +316,51 @@ mod tests {
         let differing =
             (0..2000).filter(|number| call(&usual, *number) != call(&template, *number));
         assert!(differing.map(libc::c_long::from).eq([libc::SYS_rseq]));
+    }
+
+    #[test]
+    fn with_a_file_system_only_set_id_bits_and_openat2_are_denied() {
+        let (usual, strict) = (program(), file_system_program());
+        let differing = |argument: u32| -> Vec<&str> {
+            let call = |program, number| run(program, ARCHITECTURE, number, [argument; 4]);
+            let numbers =
+                (0..2000).filter(|number| call(&usual, *number) != call(&strict, *number));
+            let name = |number| syscalls::Sysno::new(number as usize).unwrap().name();
+            let mut names: Vec<_> = numbers.map(name).collect();
+            names.sort_unstable();
+            names
+        };
+        assert_eq!(differing(!SET_ID_BITS), ["openat2"]);
+        let mut expected = vec![
+            "fchmod",
+            "fchmodat",
+            "fchmodat2",
+            "mknodat",
+            "openat",
+            "openat2",
+        ];
+        if cfg!(target_arch = "x86_64") {
+            expected.extend(["chmod", "creat", "mknod", "open"]);
+        }
+        expected.sort_unstable();
+        for mode in [0o4755, 0o2755] {
+            assert_eq!(differing(mode), expected);
+        }
+    }
+
+    #[test]
+    fn the_mode_of_openat_counts_only_if_it_creates_a_file() {
+        let (program, openat) = (file_system_program(), libc::SYS_openat.try_into().unwrap());
+        for (flags, is_allowed) in [
+            (libc::O_CREAT, false),
+            (libc::O_TMPFILE, false),
+            (libc::O_DIRECTORY, true),
+            (libc::O_RDWR, true),
+        ] {
+            let arguments = [0, 0, flags.cast_unsigned(), 0o4755];
+            let verdict = run(&program, ARCHITECTURE, openat, arguments);
+            assert_eq!(verdict == ALLOW, is_allowed, "{flags:o}");
+        }
     }
 
     #[test]

@@ -393,6 +393,8 @@ impl Spawner {
             env: strings(&request.env)?,
             filter: if is_template {
                 Rc::new(seccomp::template_program())
+            } else if request.has_writable_file_system() {
+                Rc::new(seccomp::file_system_program())
             } else {
                 Rc::clone(&self.filter)
             },

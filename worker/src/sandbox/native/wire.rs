@@ -77,6 +77,15 @@ pub(crate) struct StartRequest {
     pub(crate) snapshot: SnapshotRole,
 }
 
+impl StartRequest {
+    /// Whether the sandbox can leave files in an access point.
+    pub(crate) fn has_writable_file_system(&self) -> bool {
+        self.file_system
+            .as_ref()
+            .is_some_and(|mount| mount.writable)
+    }
+}
+
 /// The mount of an access point.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FileSystemRequest {

@@ -100,7 +100,10 @@ impl OciDriver {
             ..
         } = provided;
         let has_extensions = !request.extensions.is_empty();
-        let has_init = has_extensions || self.runtime.has_root_init();
+        // Init installs the filter that protects an access point, because a runtime may ignore
+        // the one in its configuration.
+        let has_init =
+            has_extensions || self.runtime.has_root_init() || request.has_writable_file_system();
         let init = has_init.then(|| self.add_init(&mut request)).transpose();
         let init = init.map_err(setup("create the socket of a sandbox's init"))?;
         let request = ShimRequest {

@@ -467,6 +467,12 @@ impl Shim {
         match waiter {
             WaitTarget::Process(pid) => loop {
                 match waitpid(pid, None) {
+                    // An init without extensions exits with the program's status, as a shell does.
+                    Ok(WaitStatus::Exited(_, code))
+                        if self.request.has_init && self.request.start.extensions.is_empty() =>
+                    {
+                        return from_exit_code(code);
+                    }
                     Ok(WaitStatus::Exited(_, code)) => return ProgramExit::Exited(code),
                     Ok(WaitStatus::Signaled(_, signal, _)) => {
                         return ProgramExit::Signaled(signal as i32);

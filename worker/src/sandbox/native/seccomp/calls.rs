@@ -37,6 +37,7 @@ pub(super) const ALLOWED: &[libc::c_long] = &[
     libc::SYS_symlinkat,
     libc::SYS_readlinkat,
     libc::SYS_fchmodat,
+    FCHMODAT2,
     libc::SYS_faccessat,
     libc::SYS_faccessat2,
     libc::SYS_renameat2,
@@ -272,7 +273,6 @@ pub(super) const ALLOWED_HERE: &[libc::c_long] = &[
     libc::SYS_rmdir,
     libc::SYS_mknod,
     libc::SYS_chmod,
-    libc::SYS_fchmodat2,
     libc::SYS_chown,
     libc::SYS_lchown,
     libc::SYS_utime,
@@ -307,7 +307,44 @@ pub(super) const ALLOWED_HERE: &[libc::c_long] = &[
     84,  // sync_file_range
     163, // getrlimit
     164, // setrlimit
-    452, // fchmodat2
+];
+
+/// A call that sets the mode of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct ModeCall {
+    pub(super) number: libc::c_long,
+    /// The index of the argument with the flags of `open`, if the call has them.
+    pub(super) flags: Option<usize>,
+    /// The index of the argument with the mode.
+    pub(super) mode: usize,
+}
+
+impl ModeCall {
+    const fn new(number: libc::c_long, flags: Option<usize>, mode: usize) -> Self {
+        Self {
+            number,
+            flags,
+            mode,
+        }
+    }
+}
+
+/// The allowed calls with which a file can get a set-user-id or set-group-id bit, except `openat2`.
+/// `mkdir` ignores these bits.
+pub(super) const MODE_CALLS: &[ModeCall] = &[
+    ModeCall::new(libc::SYS_fchmod, None, 1),
+    ModeCall::new(libc::SYS_fchmodat, None, 2),
+    ModeCall::new(FCHMODAT2, None, 2),
+    ModeCall::new(libc::SYS_mknodat, None, 2),
+    ModeCall::new(libc::SYS_openat, Some(2), 3),
+    #[cfg(target_arch = "x86_64")]
+    ModeCall::new(libc::SYS_chmod, None, 1),
+    #[cfg(target_arch = "x86_64")]
+    ModeCall::new(libc::SYS_creat, None, 1),
+    #[cfg(target_arch = "x86_64")]
+    ModeCall::new(libc::SYS_mknod, None, 1),
+    #[cfg(target_arch = "x86_64")]
+    ModeCall::new(libc::SYS_open, Some(1), 2),
 ];
 
 /// The system calls that report success without being executed. If executed, they would flush the
@@ -409,6 +446,7 @@ pub(super) const DENIED_HERE: &[libc::c_long] = &[];
 // same on every architecture.
 const SET_MEMPOLICY_HOME_NODE: libc::c_long = 450;
 const CACHESTAT: libc::c_long = 451;
+const FCHMODAT2: libc::c_long = 452;
 const MAP_SHADOW_STACK: libc::c_long = 453;
 const FUTEX_WAKE: libc::c_long = 454;
 const FUTEX_WAIT: libc::c_long = 455;

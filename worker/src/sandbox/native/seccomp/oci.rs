@@ -42,6 +42,8 @@ pub(crate) fn oci_profile() -> Value {
                 name,
                 &[json!({"index": 1, "op": "SCMP_CMP_NE", "value": TIOCSTI})],
             )),
+            // Only the filter that Hearth's init installs has this verdict.
+            Verdict::Mode(_) => {}
         }
     }
     rules.push(json!({"names": allowed, "action": "SCMP_ACT_ALLOW"}));
