@@ -34,6 +34,7 @@ pub mod provider;
 pub mod public_layer;
 pub mod rendezvous;
 pub mod runtime;
+pub mod share;
 pub mod signing;
 pub mod source_assignment;
 pub mod staleness;
