@@ -150,8 +150,8 @@ def idle_connections(cluster):
 
 
 def completed_events(sqs, queue):
-    """Counts the distinct events in a destination. It waits long enough for both retries after a function error."""
-    seen, deadline = set(), time.monotonic() + 200
+    """Counts the distinct events in a destination. It waits long enough for each paused one to fill its memory."""
+    seen, deadline = set(), time.monotonic() + 500
     while len(seen) < SANDBOXES and time.monotonic() < deadline:
         response = sqs.receive_message(QueueUrl=queue, MaxNumberOfMessages=10, WaitTimeSeconds=1, VisibilityTimeout=600)
         seen |= {json.loads(message["Body"])["requestPayload"]["id"] for message in response.get("Messages", [])}
@@ -175,19 +175,20 @@ def memory_spike(cluster):
     running = worker_total(cluster, "invocations_in_flight")
     # Filling the memory can take minutes, and the neighbour is called for all that time.
     with ThreadPoolExecutor(1) as pool:
-        counting, calls = pool.submit(completed_events, sqs, queue), []
+        counting, calls, paused = pool.submit(completed_events, sqs, queue), [], 0
         while not counting.done():
             calls += send(reserved.calls([1], ms=0), 12)
+            paused = max(paused, worker_total(cluster, "worker_paused_sandboxes"))
     completed, exited = counting.result(), sum(not alive(pid) for pid in pids)
     [worker] = cluster.nodes("worker")
     terminated = sum(series(worker, "hearth_invocations_total", outcome="MemoryPressure"))
     parts = [
-        f"{running} run before the spike, {terminated:.0f} are terminated",
+        f"{running} run before the spike, up to {paused} are paused, {terminated:.0f} are terminated",
         f"{exited} nodes exited",
         summary(calls),
         f"{completed} of {SANDBOXES} events completed after {time.time() - begin:.0f} s",
     ]
-    is_full = running == SANDBOXES and terminated > 0
+    is_full = running == SANDBOXES and paused + terminated > 0
     return is_full and completed == SANDBOXES and not exited and not any(failures(calls)), "; ".join(parts)
 
 
@@ -234,7 +235,7 @@ def rows():
             f"G. {SANDBOXES} sandboxes suddenly use {SPIKE_MIB:,} MB each",
             "no node exits, all reserved calls succeed, all events complete",
             memory_spike,
-            deadline_seconds=300,
+            deadline_seconds=600,
         ),
     ]
 

@@ -72,6 +72,7 @@ pub(crate) struct WorkerMetrics {
 #[derive(Debug, Clone)]
 pub(crate) struct CapacityMetrics {
     pub(crate) disk_stalls: Gauge,
+    pub(crate) paused: Gauge,
     used: Gauge,
     charged: Gauge,
     reserved: Gauge,
@@ -87,6 +88,10 @@ impl CapacityMetrics {
             disk_stalls: metrics.register_gauge(
                 "worker_disk_stalls",
                 "1 while the worker's disk stalls and others are asked for cold starts",
+            ),
+            paused: metrics.register_gauge(
+                "worker_paused_sandboxes",
+                "Running sandboxes that are paused until the worker has memory for them",
             ),
             used: memory("used", "Memory that sandboxes hold, without the file cache"),
             charged: memory("charged", "Memory charged to running and idle sandboxes"),

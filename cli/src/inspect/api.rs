@@ -187,6 +187,7 @@ pub(super) struct Phases {
     pub(super) init_us: u64,
     pub(super) run_us: u64,
     pub(super) cpu_throttle_us: u64,
+    pub(super) memory_pause_us: u64,
     pub(super) response_us: u64,
 }
 

@@ -135,6 +135,7 @@ fn phases(screen: &mut Screen, invocation: &Invocation) {
         ("init", Cyan, phases.init_us),
         ("run", Green, phases.run_us),
         ("CPU throttling", Yellow, phases.cpu_throttle_us),
+        ("memory pause", Yellow, phases.memory_pause_us),
         ("response", Dim, phases.response_us),
     ];
     let (mut start, mut rows) = (0, Vec::new());

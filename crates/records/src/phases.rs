@@ -18,8 +18,15 @@ pub struct Phases {
     pub run_us: u64,
     /// The handler was paused by its CPU quota. This time is spread over the run phase.
     pub cpu_throttle_us: u64,
+    /// The handler was paused, because its worker lacked memory. This time is not billed.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub memory_pause_us: u64,
     /// The event and the response were in transit between gateway and worker.
     pub response_us: u64,
+}
+
+fn is_zero(us: &u64) -> bool {
+    *us == 0
 }
 
 /// The durations that a gateway and a worker measure, in microseconds. Each comes from one clock,
@@ -37,6 +44,7 @@ pub struct Measurements {
     /// From the delivery to the runtime to the response.
     pub run_us: u64,
     pub throttled_us: u64,
+    pub paused_us: u64,
     /// The phases of the sandbox's start, and its idle time after them. They may precede the
     /// invocation.
     pub code_us: u64,
@@ -58,14 +66,16 @@ impl Phases {
         let handler_us = take(measured.run_us);
         let idle_us = take(measured.idle_us);
         let (init_us, code_us) = (take(measured.init_us), take(measured.code_us));
-        let cpu_throttle_us = measured.throttled_us.min(handler_us);
+        let memory_pause_us = measured.paused_us.min(handler_us);
+        let cpu_throttle_us = measured.throttled_us.min(handler_us - memory_pause_us);
         Self {
             queue_us: measured.queue_us,
             admission_us: left + idle_us,
             code_us,
             init_us,
-            run_us: handler_us - cpu_throttle_us,
+            run_us: handler_us - memory_pause_us - cpu_throttle_us,
             cpu_throttle_us,
+            memory_pause_us,
             response_us,
         }
     }
@@ -77,7 +87,7 @@ impl Phases {
 
     /// Returns the wall time of the handler.
     pub fn handler_us(&self) -> u64 {
-        self.run_us + self.cpu_throttle_us
+        self.run_us + self.cpu_throttle_us + self.memory_pause_us
     }
 
     /// Returns the wall time.
@@ -112,13 +122,13 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn phases_add_up_whatever_a_worker_reports(own: [u32; 3], worker: [u64; 6]) {
+        fn phases_add_up_whatever_a_worker_reports(own: [u32; 3], worker: [u64; 7]) {
             let [queue_us, gateway_us, round_trip_us] = own.map(u64::from);
-            let [worker_us, run_us, throttled_us, code_us, init_us, idle_us] =
+            let [worker_us, run_us, throttled_us, paused_us, code_us, init_us, idle_us] =
                 worker.map(|us| us >> (us % 64));
             let phases = Phases::from_measurements(&Measurements {
                 queue_us, gateway_us, round_trip_us, worker_us, run_us, throttled_us, code_us,
-                init_us, idle_us,
+                init_us, idle_us, paused_us,
             });
             assert_eq!(phases.total_us(), queue_us + gateway_us);
         }

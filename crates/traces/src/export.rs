@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use hearth_core::ids::AccountId;
+use hearth_core::share::Share;
 use hearth_kit::ArnScope;
 use hearth_records::Record;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
@@ -53,7 +54,7 @@ impl Queue {
             return;
         };
         let share = self.shares.entry(account.clone()).or_default();
-        if *share + bytes > QUEUE_BYTES - self.bytes {
+        if (*share + bytes) as u64 > Share::HALF.limit((QUEUE_BYTES - self.bytes) as u64) {
             self.dropped += 1;
             return;
         }

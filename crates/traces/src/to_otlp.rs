@@ -109,6 +109,9 @@ fn describe_invocation(span: &mut Span, record: &InvocationRecord) {
         attribute("hearth.cpu_throttle_us", phases.cpu_throttle_us),
         attribute("hearth.response_us", phases.response_us),
     ]);
+    let paused_us = Some(phases.memory_pause_us).filter(|us| *us > 0);
+    span.attributes
+        .extend(paused_us.map(|us| attribute("hearth.memory_pause_us", us)));
     let source = record.trigger.source.as_deref();
     span.attributes
         .extend(source.map(|arn| attribute("hearth.trigger_source", arn)));

@@ -339,6 +339,8 @@ pub struct Phases {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu_throttle_us: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_pause_us: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub response_us: Option<i64>,
 }
 

@@ -138,7 +138,7 @@ fn version_load(pool: &VersionPool, outbox: &Outbox) -> (RequestCounter, pb::Ver
         received: free.received,
         is_cpu_bound: pool.is_cpu_bound(),
         started_count: pool.started_count(),
-        charge_mib: if pool.memory.is_measured() {
+        charge_mib: if pool.memory.is_known() {
             pool.charge_mib()
         } else {
             0

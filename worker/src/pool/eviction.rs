@@ -69,7 +69,9 @@ impl Engine {
         } else {
             EvictionScope::OtherVersions(pool)
         };
-        let (needed_mib, slots) = (ledger.overdraft_mib(), ledger.policy.sandboxes_max);
+        // Any further overdraft is the excess use of other accounts, which admission has allowed for.
+        let needed_mib = ledger.overdraft_mib().min(ledger.idle_mib());
+        let slots = ledger.policy.sandboxes_max;
         if needed_mib > 0 || self.sandbox_count() >= slots - slots / SPARE_SLOTS_DIVISOR {
             let plan = self.plan_eviction(scope, needed_mib.max(1));
             let mib = needed_mib.saturating_sub(plan.memory_mib());
@@ -114,7 +116,8 @@ impl Engine {
                     continue;
                 }
                 owners.insert(candidate.id, pool);
-                *accounts_mib.entry(&pool.key.account).or_insert(0) += candidate.memory_mib;
+                let account = accounts_mib.entry(&pool.key.account);
+                *account.or_insert_with(|| pool.memory.account_mib()) += candidate.memory_mib;
                 candidates.push(candidate);
             }
         }

@@ -77,7 +77,8 @@ impl Sandbox {
             CompletionCause::Fault(_) | CompletionCause::TimedOut => 0,
         };
         let resolved = self.resolve(&invocation.request_id, ending);
-        let duration_us = self.duration_us(now.saturating_sub(taken_us), &resolved.status);
+        let running_us = self.running_us(taken_us, current.earlier_paused_us, now);
+        let duration_us = self.duration_us(running_us, &resolved.status);
         if let Some(hub) = self.log.hub() {
             hub.runtime_failed(invocation, &resolved.status, duration_us);
         }
@@ -109,7 +110,8 @@ impl Sandbox {
 
     /// Sends only the response, because the extensions still have work to do.
     pub(super) fn respond_early(&self, current: CurrentInvocation, ending: CompletionCause) {
-        let duration_us = self.clock.monotonic_us().saturating_sub(current.taken_us);
+        let now = self.clock.monotonic_us();
+        let duration_us = self.running_us(current.taken_us, current.earlier_paused_us, now);
         let resolved = self.resolve(&current.invocation.request_id, ending);
         self.respond(current, resolved, duration_us, Vec::new());
     }
@@ -128,7 +130,8 @@ impl Sandbox {
         if status == EndStatus::Timeout {
             self.log_timeout(&post.request_id);
         }
-        let duration_us = self.duration_us(now.saturating_sub(post.taken_us), &status);
+        let running_us = self.running_us(post.taken_us, post.earlier_paused_us, now);
+        let duration_us = self.duration_us(running_us, &status);
         if let Some(hub) = self.log.hub().filter(|_| post.runtime_done_us.is_none()) {
             post.status = status.clone();
             hub.runtime_done(&post, now);
@@ -151,6 +154,11 @@ impl Sandbox {
             self.respond(current, resolved, duration_us, log_tail);
         }
         self.log.finish_end_lines();
+    }
+
+    /// Returns the time since `taken_us` without the pauses for memory, which are not billed.
+    fn running_us(&self, taken_us: u64, earlier_paused_us: u64, now: u64) -> u64 {
+        now.saturating_sub(taken_us + self.paused_us(earlier_paused_us, now))
     }
 
     /// Returns the reported duration of an invocation. For a timeout it is at most the timeout,

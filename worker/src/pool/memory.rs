@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 
 use hearth_core::ids::{AccountId, MonotonicMs, VersionKey};
 use hearth_core::name::FunctionName;
@@ -12,9 +12,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::capacity::Reservation;
+use super::pressure::GrowthWatch;
 use crate::rules::memory::{
-    Activity, AdmissionClass, Footprint, MemoryPolicy, MemoryProfile, OwnerUsage, WorkerUsage,
-    claimed_mib, fair_ceiling, reserved_charge, shortage, trial_charge,
+    Activity, AdmissionClass, Footprint, Holding, MemoryPolicy, MemoryProfile, OwnerUsage,
+    WorkerUsage, claimed_mib, fair_ceiling, reserved_charge, shortage, trial_charge,
 };
 
 /// The worker-wide minimum interval between two reads of a sandbox's peak, unless a caller waits for
@@ -28,6 +29,10 @@ const SHORT_INVOCATION_US: u64 = 10_000;
 /// The lifetime of a ceiling. It spans several retries of the gateway that waits for the memory.
 const CEILING_MS: u64 = 3_000;
 
+/// The time for which a function without a version keeps its estimate, and the most such functions.
+const INHERITANCE_MS: u64 = 3_600_000;
+const INHERITANCES_MAX: usize = 10_000;
+
 /// The memory of a worker.
 #[derive(Debug)]
 pub(crate) struct MemoryLedger {
@@ -35,6 +40,11 @@ pub(crate) struct MemoryLedger {
     pub(super) totals: Totals,
     /// Notified when sandboxes must be evicted, or can outgrow the worker from now on.
     pub(super) pressure: Notify,
+    pub(super) watch: Mutex<GrowthWatch>,
+    /// The memory that paused sandboxes wait for, in MB. It is 0 if none is paused.
+    pub(super) held_mib: AtomicU64,
+    /// The number of accounts with running sandboxes. Concurrent updates can briefly make it negative.
+    active_accounts: AtomicI64,
     account_ceiling: Ceiling,
     accounts: Mutex<BTreeMap<AccountId, AccountEntry>>,
     peak_read_us: AtomicU64,
@@ -50,6 +60,7 @@ pub(super) struct Totals {
     idle: Sum,
     lendable: Sum,
     worst_case: Sum,
+    pub(super) unfilled: Sum,
     pub(super) exiting: Sum,
     pub(super) reserved: Sum,
 }
@@ -105,22 +116,36 @@ struct AccountEntry {
 
 #[derive(Debug, Default)]
 struct AccountShare {
+    /// The sums of the functions' values with these names.
+    charged: Sum,
+    excess: Sum,
     unreserved: Sum,
     function_ceiling: Ceiling,
 }
 
-/// The running on-demand sandboxes of all versions of a function, and its reservation.
+/// The running sandboxes of all versions of a function, and its reservation.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct FunctionShare {
+    /// The estimates of the on-demand sandboxes, and their use above these.
     admitted_mib: u64,
+    excess_mib: u64,
+    provisioned_mib: u64,
     reservation_mib: u64,
+    /// The estimate of the version that was measured last.
+    measured_mib: Option<u64>,
+    /// The last time at which the function had a version on this worker.
+    registered_at: MonotonicMs,
     /// The size of one sandbox in the reservation.
     pub(super) sandbox_mib: Option<u64>,
 }
 
 impl FunctionShare {
+    fn charged_mib(self) -> u64 {
+        self.admitted_mib + self.excess_mib + self.provisioned_mib
+    }
+
     pub(super) fn unreserved_mib(self) -> u64 {
-        self.admitted_mib.saturating_sub(self.reservation_mib)
+        (self.admitted_mib + self.excess_mib).saturating_sub(self.reservation_mib)
     }
 
     pub(super) fn unused_mib(self) -> u64 {
@@ -134,6 +159,9 @@ impl MemoryLedger {
             policy,
             totals: Totals::default(),
             pressure: Notify::new(),
+            watch: Mutex::default(),
+            held_mib: AtomicU64::new(0),
+            active_accounts: AtomicI64::new(0),
             account_ceiling: Ceiling::default(),
             accounts: Mutex::default(),
             peak_read_us: AtomicU64::new(0),
@@ -176,7 +204,8 @@ impl MemoryLedger {
         self.totals.worst_case.mib() > self.policy.total_mib
     }
 
-    /// Creates the entry of a version whose sandboxes may use `limit_mib` each.
+    /// Creates the entry of a version whose sandboxes may use `limit_mib` each. It starts from the
+    /// estimate of its predecessor.
     pub(super) fn register(
         self: &Arc<Self>,
         key: &VersionKey,
@@ -184,7 +213,7 @@ impl MemoryLedger {
     ) -> Arc<VersionMemory> {
         let mut accounts = self.accounts.lock();
         let account = accounts.entry(key.account.clone()).or_default();
-        Arc::new(VersionMemory {
+        let version = Arc::new(VersionMemory {
             ledger: Arc::clone(self),
             account: Arc::clone(&account.share),
             function: Arc::clone(account.functions.entry(key.function.clone()).or_default()),
@@ -193,7 +222,12 @@ impl MemoryLedger {
             estimate_mib: AtomicU64::new(limit_mib.into()),
             observed_mib: AtomicU64::new(limit_mib.into()),
             is_measured: AtomicBool::new(false),
-        })
+        });
+        drop(accounts);
+        if let Some(mib) = version.share().measured_mib {
+            version.update_profile(|profile| profile.inherited_mib = Some(mib));
+        }
+        version
     }
 
     /// Replaces all reservations.
@@ -232,16 +266,36 @@ impl MemoryLedger {
         account
             .unreserved
             .replace(before.unreserved_mib(), share.unreserved_mib());
+        account.excess.replace(before.excess_mib, share.excess_mib);
+        let change = share.charged_mib().wrapping_sub(before.charged_mib());
+        if change != 0 {
+            let was_mib = account.charged.0.fetch_add(change, Relaxed);
+            let activated = i64::from(was_mib == 0) - i64::from(was_mib.wrapping_add(change) == 0);
+            if activated != 0 {
+                self.active_accounts.fetch_add(activated, Relaxed);
+            }
+        }
     }
 
     /// Removes old ceilings and unused entries.
     pub(super) fn sweep(&self, now: MonotonicMs) {
         let mut accounts = self.accounts.lock();
         self.account_ceiling.expire(now);
+        let mut inheritances = 0;
         accounts.retain(|_, account| {
             account.share.function_ceiling.expire(now);
             let functions = &mut account.functions;
-            functions.retain(|_, one| Arc::strong_count(one) > 1 || one.lock().reservation_mib > 0);
+            functions.retain(|_, one| {
+                let mut share = one.lock();
+                if Arc::strong_count(one) > 1 || share.reservation_mib > 0 {
+                    share.registered_at = now;
+                    return true;
+                }
+                let is_recent = now.since(share.registered_at) < INHERITANCE_MS;
+                let is_inherited = is_recent && share.measured_mib.is_some();
+                inheritances += usize::from(is_inherited);
+                is_inherited && inheritances <= INHERITANCES_MAX
+            });
             !functions.is_empty()
         });
     }
@@ -294,6 +348,16 @@ impl VersionMemory {
         self.is_measured.load(Relaxed)
     }
 
+    /// Whether the estimate rests on measurements of this version or of its predecessor.
+    pub(crate) fn is_known(&self) -> bool {
+        self.is_measured() || self.profile.lock().inherited_mib.is_some()
+    }
+
+    /// Returns the charges of the account's running sandboxes.
+    pub(super) fn account_mib(&self) -> u64 {
+        self.account.charged.mib()
+    }
+
     pub(super) fn share(&self) -> FunctionShare {
         *self.function.lock()
     }
@@ -306,6 +370,9 @@ impl VersionMemory {
         let mib = profile.observed_mib(self.ledger.policy, self.limit_mib);
         self.observed_mib.store(mib, Relaxed);
         self.is_measured.store(profile.is_measured(), Relaxed);
+        if profile.is_measured() {
+            self.function.lock().measured_mib = Some(mib);
+        }
     }
 
     /// Admits a new sandbox. The caller must then evict [`MemoryLedger::overdraft_mib`].
@@ -318,6 +385,7 @@ impl VersionMemory {
             footprint: self.empty_footprint(),
             is_provisioned: class == AdmissionClass::Provisioned,
             sampled_at: None,
+            grown_at: None,
             is_sample_final: false,
         };
         charge.admit(class).map(|()| charge)
@@ -337,19 +405,25 @@ impl VersionMemory {
     /// account. Does nothing if the version has its fair share.
     pub(super) fn claim_share(&self, shortage: MemoryShortage, now: MonotonicMs) {
         let accounts = self.ledger.accounts.lock();
-        let ceiling = |usages, own_mib| {
+        let ceiling = |holdings: Vec<Holding>, own_mib| {
             let wanted_mib = claimed_mib(own_mib, self.estimate_mib(), self.is_measured());
-            fair_ceiling(usages, wanted_mib, shortage.mib)
+            fair_ceiling(&holdings, wanted_mib, shortage.mib)
         };
-        let usages = accounts.values().map(|one| one.share.unreserved.mib());
-        if let Some(mib) = ceiling(usages.collect(), self.account.unreserved.mib()) {
+        let usages = accounts.values().map(|one| {
+            let mib = one.share.charged.mib();
+            Holding {
+                mib,
+                guaranteed_mib: mib.saturating_sub(one.share.unreserved.mib()),
+            }
+        });
+        if let Some(mib) = ceiling(usages.collect(), self.account_mib()) {
             return self.ledger.account_ceiling.lower(mib, now);
         }
         let own = accounts
             .values()
             .filter(|one| Arc::ptr_eq(&one.share, &self.account));
         let functions = own.flat_map(|one| one.functions.values());
-        let usages = functions.map(|one| one.lock().unreserved_mib());
+        let usages = functions.map(|one| Holding::on_demand(one.lock().unreserved_mib()));
         if let Some(mib) = ceiling(usages.collect(), self.share().unreserved_mib()) {
             self.account.function_ceiling.lower(mib, now);
         }
@@ -361,8 +435,10 @@ impl VersionMemory {
 pub(crate) struct MemoryCharge {
     version: Arc<VersionMemory>,
     footprint: Footprint,
-    is_provisioned: bool,
+    pub(super) is_provisioned: bool,
     pub(super) sampled_at: Option<MonotonicMs>,
+    /// The time of the last sample that was above the one before, or of the end of a pause.
+    pub(super) grown_at: Option<MonotonicMs>,
     /// Whether the sandbox has been idle since the last sample.
     pub(super) is_sample_final: bool,
 }
@@ -379,6 +455,7 @@ impl MemoryCharge {
         let version = &self.version;
         let is_admitted = class == AdmissionClass::Synchronous
             && self.footprint.admitted_mib() >= version.estimate_mib()
+            && version.ledger.held_mib.load(Relaxed) == 0
             && version.ledger.account_ceiling.mib().is_none()
             && version.account.function_ceiling.mib().is_none();
         if is_admitted || self.is_provisioned {
@@ -417,10 +494,13 @@ impl MemoryCharge {
         let (totals, own_mib) = (&ledger.totals, self.footprint.admitted_mib());
         let mut share = version.function.lock();
         let mut rest = *share;
+        let (account_mib, own_excess_mib) = (version.account_mib(), self.footprint.excess_mib());
         rest.admitted_mib -= own_mib;
+        rest.excess_mib -= own_excess_mib;
+        let other_accounts = ledger.active_accounts.load(Relaxed) - i64::from(account_mib > 0);
         let owner = OwnerUsage {
-            account_mib: version.account.unreserved.mib() - share.unreserved_mib()
-                + rest.unreserved_mib(),
+            account_mib: account_mib - own_mib - own_excess_mib,
+            account_excess_mib: version.account.excess.mib() - own_excess_mib,
             function_mib: rest.unreserved_mib(),
             reserved_mib: rest.unused_mib(),
             account_ceiling_mib: ledger.account_ceiling.mib(),
@@ -434,8 +514,11 @@ impl MemoryCharge {
             .fetch_update(Relaxed, Relaxed, |admitted_mib| {
                 let worker = WorkerUsage {
                     total_mib: ledger.policy.total_mib,
+                    credit_mib: ledger.policy.credit_mib(),
                     admitted_mib: admitted_mib - own_mib,
-                    excess_mib: totals.excess.mib() - self.footprint.excess_mib(),
+                    excess_mib: totals.excess.mib() - own_excess_mib,
+                    held_mib: ledger.held_mib.load(Relaxed),
+                    other_accounts: other_accounts.max(0).cast_unsigned(),
                     reserved_mib: totals.reserved.mib() - share.unused_mib(),
                 };
                 lacking.mib = shortage(worker, owner, mib, class);
@@ -471,6 +554,7 @@ impl MemoryCharge {
             version
                 .ledger
                 .update_share(&version.account, &mut version.function.lock(), |share| {
+                    share.provisioned_mib -= self.footprint.admitted_mib();
                     share.admitted_mib += self.footprint.admitted_mib();
                 });
         }
@@ -484,6 +568,9 @@ impl MemoryCharge {
     /// Records the sandbox's current use. `is_idle` says that it waits for an event.
     pub(super) fn on_sample(&mut self, used_mib: u64, is_idle: bool, now: MonotonicMs) {
         (self.sampled_at, self.is_sample_final) = (Some(now), is_idle);
+        if Some(used_mib) > self.footprint.used_mib {
+            self.grown_at = Some(now);
+        }
         self.version
             .update_profile(|profile| profile.on_sample(used_mib, now));
         self.version.ledger.has_samples.store(true, Relaxed);
@@ -532,17 +619,23 @@ impl MemoryCharge {
             .lendable
             .replace(before.lendable_mib(), after.lendable_mib());
         totals
+            .unfilled
+            .replace(before.unfilled_mib(), after.unfilled_mib());
+        totals
             .exiting
             .replace(before.exiting_mib(), after.exiting_mib());
         totals
             .worst_case
             .replace(before.worst_case_mib(policy), after.worst_case_mib(policy));
-        if !self.is_provisioned {
-            ledger.update_share(&self.version.account, share, |share| {
-                share.admitted_mib =
-                    share.admitted_mib - before.admitted_mib() + after.admitted_mib();
-            });
-        }
+        ledger.update_share(&self.version.account, share, |share| {
+            let admitted_mib = if self.is_provisioned {
+                &mut share.provisioned_mib
+            } else {
+                &mut share.admitted_mib
+            };
+            *admitted_mib = *admitted_mib - before.admitted_mib() + after.admitted_mib();
+            share.excess_mib = share.excess_mib - before.excess_mib() + after.excess_mib();
+        });
     }
 }
 
@@ -640,6 +733,44 @@ mod tests {
         assert!(large.admit(class).is_ok() && !others.is_empty());
     }
 
+    #[test]
+    fn a_new_version_starts_from_the_estimate_of_its_predecessor() {
+        for (later_ms, limit_mib, expected) in [
+            (1, 1_024, 64),
+            (1, 4_096, 256),
+            (INHERITANCE_MS, 1_024, 1_024),
+        ] {
+            let ledger = ledger(19_000);
+            drop(measured(&ledger, &key(1, "f")));
+            ledger.sweep(NOW.plus(later_ms));
+            assert_eq!(
+                ledger.register(&key(1, "f"), limit_mib).estimate_mib(),
+                expected
+            );
+            assert_eq!(ledger.register(&key(2, "f"), 1_024).estimate_mib(), 1_024);
+        }
+    }
+
+    #[test]
+    fn provisioned_concurrency_counts_towards_the_share_of_its_account() {
+        let ledger = ledger(4_096);
+        let (red, blue) = (key(1, "f"), key(2, "f"));
+        let _provisioned = ledger.register(&red, 1_536).admit(Provisioned).unwrap();
+        let (red, blue) = (measured(&ledger, &red), measured(&ledger, &blue));
+        let (mut reds, mut blues) = (fill(&red, Synchronous), Vec::new());
+        for _ in 0..30 {
+            blues.extend(fill(&blue, Synchronous));
+            blue.claim_share(blue.admit(Synchronous).unwrap_err(), NOW);
+            reds.retain_mut(|one| one.on_invocation(Synchronous).is_ok());
+        }
+        assert!(
+            reds.len() < 10 && blues.len() > 24,
+            "{} {}",
+            reds.len(),
+            blues.len()
+        );
+    }
+
     fn fill(version: &Arc<VersionMemory>, class: AdmissionClass) -> Vec<MemoryCharge> {
         std::iter::from_fn(|| version.admit(class).ok()).collect()
     }
@@ -715,11 +846,12 @@ mod tests {
                 }
                 let both = [reserved.admit(Asynchronous), reserved.admit(Synchronous)];
                 prop_assert!(both.iter().all(Result::is_ok));
-                prop_assert!(ledger.totals.admitted.mib() <= 4_096);
+                prop_assert!(ledger.totals.admitted.mib() <= 4_096 + ledger.policy.credit_mib());
             }
             drop((charges, versions, reserved));
             ledger.set_reservations(&[]);
-            ledger.sweep(NOW);
+            ledger.sweep(NOW.plus(INHERITANCE_MS));
+            prop_assert_eq!(ledger.active_accounts.load(Relaxed), 0);
             prop_assert_eq!(ledger.free_mib(), 4_096);
             prop_assert_eq!(ledger.totals.worst_case.mib() + ledger.totals.exiting.mib(), 0);
             prop_assert!(ledger.accounts.lock().is_empty());

@@ -1,8 +1,9 @@
-//! Measures the memory of sandboxes, and frees some when they outgrow the worker: first idle
-//! sandboxes, then running ones, and last idle ones within a reservation. `crate::rules::memory` chooses them.
+//! Measures the memory of sandboxes, and acts when they outgrow the worker: it evicts idle ones, pauses
+//! growing ones, and terminates some as the last resort. `crate::rules::memory` chooses them.
 //! Their `/tmp` is kept within the disk in the same way, by `crate::rules::scratch`.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tracing::warn;
@@ -10,21 +11,32 @@ use tracing::warn;
 use super::Engine;
 use super::eviction::EvictionScope;
 use super::sandbox::Sandbox;
-use crate::rules::memory::{check_interval_ms, plan_termination};
+use crate::rules::memory::{WorkerMemory, plan_relief};
 use crate::rules::scratch::{self, ScratchUser};
 
 /// The number of sandboxes that are measured each second without pressure. Each takes about 40 us.
 const SAMPLES_PER_SWEEP: usize = 64;
 
+/// The least growth of all sandboxes together after which each of them is measured, in MB.
+const GROWTH_MIN_MIB: u64 = 8;
+
+/// The results of earlier checks that tell whether all sandboxes must be measured.
+#[derive(Debug, Default)]
+pub(super) struct GrowthWatch {
+    /// The lowest use since all sandboxes were last measured.
+    lowest_mib: u64,
+    has_growers: bool,
+}
+
 impl Engine {
     /// Checks the memory between the sweeps, while the sandboxes could outgrow it. Never returns.
     pub(crate) async fn watch_memory(&self) {
-        let (ledger, cpus) = (&self.shared.memory, self.condition.cpus.count());
+        let ledger = &self.shared.memory;
         loop {
-            if !ledger.is_overcommitted() {
+            if !ledger.is_overcommitted() && ledger.held_mib.load(Relaxed) == 0 {
                 ledger.pressure.notified().await;
             }
-            let pause_ms = check_interval_ms(self.relieve_pressure(), cpus);
+            let pause_ms = self.relieve_pressure();
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         }
     }
@@ -110,63 +122,97 @@ impl Engine {
             .for_each(|(_, one)| one.sample_memory());
     }
 
-    /// Stops sandboxes until their charges and their real use fit. Returns the unused memory in MB.
+    /// Keeps the charges and the real use within the worker. Returns the time until the next check.
     fn relieve_pressure(&self) -> u64 {
         let ledger = &self.shared.memory;
+        // The lock also keeps the sweep and the watcher from applying two plans at once.
+        let mut watch = ledger.watch.lock();
         if ledger.overdraft_mib() > 0 && ledger.idle_mib() > 0 {
             self.plan_eviction(EvictionScope::Unreserved, ledger.overdraft_mib())
                 .execute();
         }
-        let lacking_mib = match self.unused_mib() {
-            Ok(unused_mib) => return unused_mib,
-            Err(lacking_mib) => lacking_mib,
-        };
-        self.condition.capacity.on_shortage(self.now());
-        self.prepared_pool.shrink_to(0, self.now());
+        let mut measured = self.measure();
+        let memory = measured.running;
+        watch.lowest_mib = watch.lowest_mib.min(memory.used_mib);
+        let step_mib = GROWTH_MIN_MIB.max(memory.room_mib() / 8);
+        let has_grown = ledger.is_overcommitted() && memory.used_mib >= watch.lowest_mib + step_mib;
+        if !has_grown && !watch.has_growers && measured.lacking_mib == 0 {
+            return memory.quiet_interval_ms();
+        }
+
+        if measured.lacking_mib > 0 || ledger.held_mib.load(Relaxed) > 0 {
+            self.condition.capacity.on_shortage(self.now());
+            self.prepared_pool.shrink_to(0, self.now());
+        }
         self.sample_memory(usize::MAX);
-        self.plan_eviction(EvictionScope::Unreserved, lacking_mib)
-            .execute();
-        if let Err(lacking_mib) = self.unused_mib()
-            && !self.terminate_oversized(lacking_mib)
-        {
-            self.plan_eviction(EvictionScope::AllVersions, lacking_mib)
+        if measured.lacking_mib > 0 {
+            self.plan_eviction(EvictionScope::Unreserved, measured.lacking_mib)
                 .execute();
         }
-        0
+        measured = self.measure();
+        let next_check_ms = self.apply_relief(measured.running, &mut watch);
+
+        // Idle sandboxes within a reservation go last.
+        if measured.is_critical && self.measure().is_critical {
+            self.plan_eviction(EvictionScope::AllVersions, measured.lacking_mib)
+                .execute();
+        }
+        next_check_ms
     }
 
-    /// Returns the memory that sandboxes can still fill, or the amount by which they must shrink.
-    fn unused_mib(&self) -> Result<u64, u64> {
-        let ledger = &self.shared.memory;
+    fn measure(&self) -> MemoryMeasurement {
+        let (ledger, policy) = (&self.shared.memory, self.shared.memory.policy);
         // This is read first, so that a sandbox that exits now does not count as still running.
         let exiting_mib = ledger.totals.exiting.mib();
-        let Some(usage) = self.sources.driver.memory_usage() else {
-            return Ok(ledger.policy.total_mib);
-        };
-        self.condition.capacity.on_usage(usage.used_mib);
-        let usable_mib = ledger.policy.total_mib.min(usage.usable_mib);
-        match usage.used_mib.saturating_sub(exiting_mib + usable_mib) {
-            0 => Ok(usable_mib.saturating_sub(usage.used_mib)),
-            lacking_mib => Err(lacking_mib),
+        let usage = self.sources.driver.memory_usage();
+        let (used_mib, host_mib) =
+            usage.map_or((0, u64::MAX), |one| (one.used_mib, one.usable_mib));
+        self.condition.capacity.on_usage(used_mib);
+        let (used_mib, tolerance_mib) =
+            (used_mib.saturating_sub(exiting_mib), policy.tolerance_mib());
+        MemoryMeasurement {
+            lacking_mib: used_mib.saturating_sub(policy.total_mib.min(host_mib)),
+            is_critical: used_mib > host_mib.min(policy.total_mib + tolerance_mib),
+            running: WorkerMemory {
+                total_mib: policy.total_mib,
+                usable_mib: policy.total_mib.min(host_mib.saturating_sub(tolerance_mib)),
+                tolerance_mib,
+                used_mib: used_mib.saturating_sub(ledger.idle_mib()),
+                unfilled_mib: ledger.totals.unfilled.mib(),
+                reserved_mib: ledger.totals.reserved.mib(),
+                cpus: self.condition.cpus.count(),
+            },
         }
     }
 
-    /// Returns whether any sandbox was above its estimate.
-    fn terminate_oversized(&self, lacking_mib: u64) -> bool {
-        let all = self.all_sandboxes();
+    /// Pauses, resumes and terminates running sandboxes. Returns the time until the next check.
+    fn apply_relief(&self, memory: WorkerMemory, watch: &mut GrowthWatch) -> u64 {
+        let mut all = self.all_sandboxes();
+        all.sort_by_key(|one| one.id);
         let running = all.iter().filter_map(|one| one.as_running()).collect();
-        let victims = plan_termination(running, lacking_mib);
-        for victim in &victims {
-            if let Some(sandbox) = all.iter().find(|one| one.id == victim.id) {
-                warn!(
-                    version = %sandbox.pool.key,
-                    used_mib = victim.used_mib,
-                    excess_mib = victim.excess_mib,
-                    "a sandbox above its memory estimate was terminated: the worker is full"
-                );
+        let plan = plan_relief(memory, running);
+        (watch.lowest_mib, watch.has_growers) = (memory.used_mib, plan.has_growers);
+        self.shared.memory.held_mib.store(plan.held_mib, Relaxed);
+        let paused = i64::try_from(plan.paused.len()).unwrap_or(i64::MAX);
+        self.metrics.capacity.paused.set(paused);
+        for sandbox in &all {
+            if let Some(reason) = plan.terminated.get(&sandbox.id) {
+                warn!(version = %sandbox.pool.key, ?reason, "a sandbox was terminated: the worker is full");
                 sandbox.terminate_for_memory();
+            } else {
+                sandbox.set_paused(plan.paused.contains(&sandbox.id));
             }
         }
-        !victims.is_empty()
+        plan.next_check_ms
     }
+}
+
+/// One reading of the memory of all sandboxes.
+#[derive(Clone, Copy, Debug)]
+struct MemoryMeasurement {
+    /// The memory that evictions must free.
+    lacking_mib: u64,
+    /// Whether the use is close to the limit of the kernel or the host.
+    is_critical: bool,
+    running: WorkerMemory,
 }

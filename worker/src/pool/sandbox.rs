@@ -9,6 +9,7 @@ mod init;
 mod inner;
 mod memory;
 mod pacing;
+mod pause;
 mod report;
 mod response;
 mod shutdown;
@@ -260,6 +261,7 @@ impl Sandbox {
 
     /// Changes the state to Idle: the runtime and all extensions wait for an event.
     fn on_ready(&self, inner: &mut SandboxInner, now: u64, todo: &mut DeferredActions) {
+        self.resume(inner);
         let before = inner.state;
         // An init phase that ran within an invocation is a part of that invocation.
         let is_within = before == State::Starting && inner.requests.pending.is_some();
@@ -275,7 +277,8 @@ impl Sandbox {
             // "Init Duration" is reported only by an invocation that waited for a separate init
             // phase. That is not the case for provisioned concurrency, or if the phase ran within
             // an invocation.
-            inner.times.init_us = (!self.is_provisioned && !is_within).then_some(init_us);
+            let billed_us = init_us.saturating_sub(inner.pause.total_us(now));
+            inner.times.init_us = (!self.is_provisioned && !is_within).then_some(billed_us);
             self.start_reports(inner, now);
             inner.start_slot = None;
             inner.times.init_span = None;
@@ -395,6 +398,7 @@ impl Sandbox {
         inner.requests.current = Some(CurrentInvocation {
             invocation,
             taken_us,
+            earlier_paused_us: inner.pause.on_invocation(taken_us < now),
         });
     }
 
@@ -423,6 +427,7 @@ impl Sandbox {
             return Err(RuntimeApiRejection::InvalidState);
         };
         inner.state = transition.next;
+        self.resume(&mut inner);
         inner
             .requests
             .responded

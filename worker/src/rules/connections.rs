@@ -1,15 +1,13 @@
 //! The division of the relay's connections among accounts and sandboxes.
 //!
-//! A share depends on the slots that remain free (a dynamic threshold, as in a switch's buffer). So
-//! one sandbox may hold half of all slots, and one account four fifths. Idle connections never make
+//! One sandbox may hold half of all slots, and one account four fifths. Idle connections never make
 //! a new one wait, and a connection with a request in flight is never reclaimed.
 
 use std::collections::BTreeMap;
 
 use hearth_core::ids::AccountId;
+use hearth_core::share::Share;
 
-/// An account may hold this many slots for each one that is free.
-const HELD_PER_FREE: usize = 4;
 /// The additional weight of a sandbox's own connections, which leaves a part of its account's share
 /// to the sandboxes with fewer.
 const SANDBOX_WEIGHT: usize = 3;
@@ -123,7 +121,8 @@ impl<T> ConnectionTable<T> {
         let weight = self.accounts.get(account).map_or(0, |used| {
             used.held + SANDBOX_WEIGHT * used.held_by_sandbox.get(&sandbox).unwrap_or(&0)
         });
-        weight < HELD_PER_FREE * (self.capacity - self.connections.len() + freed)
+        let free = self.capacity - self.connections.len() + freed;
+        (weight as u64) < Share::FOUR_FIFTHS.limit(free as u64)
     }
 }
 

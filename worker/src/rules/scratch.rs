@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use hearth_core::ids::AccountId;
+use hearth_core::share::Share;
 use hearth_node::disk::DiskSpace;
-use hearth_node::share::{SHARE_FACTOR, share_of};
 
 /// An account may always use the disk's reserve divided by this number.
 const GUARANTEED_DIVISOR: u64 = 256;
@@ -47,7 +47,8 @@ pub(crate) fn plan(users: &[ScratchUser<'_>], mut space: DiskSpace, cpus: u64) -
     let mut victims = Vec::new();
     loop {
         let guaranteed_bytes = space.reserve_bytes() / GUARANTEED_DIVISOR;
-        let share_bytes = guaranteed_bytes.max(share_of(space.available_bytes()));
+        let free_bytes = space.available_bytes();
+        let share_bytes = guaranteed_bytes.max(Share::FOUR_FIFTHS.limit(free_bytes));
         let largest = accounts.iter_mut().max_by_key(|(_, used)| **used);
         let largest_bytes = largest.as_ref().map_or(0, |(_, used)| **used);
         if largest_bytes > share_bytes
@@ -62,8 +63,9 @@ pub(crate) fn plan(users: &[ScratchUser<'_>], mut space: DiskSpace, cpus: u64) -
             victims.push(victim);
             continue;
         }
-        // Each written byte raises the use by one, and lowers the share by the factor.
-        let headroom_bytes = share_bytes.saturating_sub(largest_bytes) / (SHARE_FACTOR + 1);
+        let headroom_bytes = Share::FOUR_FIFTHS
+            .headroom(largest_bytes, free_bytes)
+            .max(guaranteed_bytes.saturating_sub(largest_bytes));
         let next_check_ms = headroom_bytes / (WRITE_BYTES_PER_MS * cpus.max(1));
         return ScratchPlan {
             victims,

@@ -217,6 +217,7 @@ impl<'a> Recording<'a> {
             worker_us: report.worker_us,
             run_us: report.run_us,
             throttled_us: report.throttled_us,
+            paused_us: report.paused_us,
             code_us: report.code_us,
             init_us: report.init_us,
             idle_us: report.idle_us,

@@ -47,6 +47,7 @@ pub(super) fn advise(record: &InvocationRecord, calls: &[CallRecord]) -> Vec<Adv
         all.extend(failure(record).map(|text| advice(&kind, "Error", text)));
     }
     all.extend(missing_credentials(record));
+    all.extend(memory_pause(record));
     all.extend(cpu_throttle(record));
     all.extend(limits(record));
     all.extend(waits(record));
@@ -197,10 +198,10 @@ fn failure(record: &InvocationRecord) -> Option<String> {
              this function, or ask the operator for more."
         ),
         Outcome::PlatformError if kind == "MemoryPressure" => format!(
-            "The worker ran out of memory, and this sandbox was the furthest above the function's \
-             usual use. The worker now sets aside the full {} MB for it, so retry; events are retried \
-             automatically. Provisioned concurrency is never terminated. Operators can lower \
-             memory_overcommit.",
+            "The worker ran out of memory, and pausing sandboxes did not make room in time. Retry; \
+             events are retried automatically. If this sandbox was above the function's usual use, \
+             the worker now sets aside the full {} MB for it. Provisioned concurrency is never \
+             paused or terminated. Operators can lower memory_overcommit.",
             function.memory_mb
         ),
         Outcome::PlatformError => format!(
@@ -218,6 +219,16 @@ fn is_notable(record: &InvocationRecord, us: u64) -> bool {
     us >= NOTABLE_US && us >= (record.duration_us - record.phases.queue_us) / 4
 }
 
+fn memory_pause(record: &InvocationRecord) -> Option<Advice> {
+    let paused_us = Some(record.phases.memory_pause_us).filter(|us| *us > 0)?;
+    let text = format!(
+        "The worker paused the handler for {}, because it needed more memory than usual while the \
+         worker was full. This time is not billed, but counts towards the timeout.",
+        duration(paused_us)
+    );
+    Some(advice("MemoryPause", "Warning", text))
+}
+
 fn cpu_throttle(record: &InvocationRecord) -> Option<Advice> {
     let cpu_us = record.sandbox.as_ref()?.cpu_us?;
     let memory_mb = record.function.memory_mb;
@@ -225,7 +236,7 @@ fn cpu_throttle(record: &InvocationRecord) -> Option<Advice> {
         "{} of CPU took {}: at {memory_mb} MB this function gets {} % of a core. More memory \
          gives more CPU, and {MEMORY_PER_VCPU_MIB} MB is one core.",
         duration(cpu_us),
-        duration(record.phases.handler_us()),
+        duration(record.phases.run_us + record.phases.cpu_throttle_us),
         memory_mb * 100 / MEMORY_PER_VCPU_MIB,
     );
     is_notable(record, record.phases.cpu_throttle_us)

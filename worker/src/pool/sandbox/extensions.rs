@@ -49,6 +49,7 @@ pub(crate) struct PostRuntimePhase {
     pub(crate) invoked_arn: String,
     pub(crate) trace_id: String,
     pub(crate) taken_us: u64,
+    pub(crate) earlier_paused_us: u64,
     pub(crate) responded_us: u64,
     /// The time at which the runtime requested its next event.
     pub(crate) runtime_done_us: Option<u64>,
@@ -392,6 +393,7 @@ impl Sandbox {
             invoked_arn: current.invocation.invoked_arn.clone(),
             trace_id: current.invocation.trace_id.clone(),
             taken_us: current.taken_us,
+            earlier_paused_us: current.earlier_paused_us,
             responded_us: now,
             runtime_done_us: None,
             produced_bytes: posted.produced_bytes(),

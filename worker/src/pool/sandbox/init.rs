@@ -93,6 +93,7 @@ impl Sandbox {
             let current = CurrentInvocation {
                 invocation,
                 taken_us: inner.times.started_us,
+                earlier_paused_us: 0,
             };
             todo.ended = Some((current, ending));
             todo.kill = Some(ShutdownReason::Failure);

@@ -9,6 +9,7 @@ use tracing::Span;
 use super::extensions::ExtensionState;
 use super::finishing::FinishTracker;
 use super::freeze::FreezeTimer;
+use super::pause::PauseClock;
 use super::report::ReportState;
 use super::snap_start::SnapStartPhase;
 use crate::pool::gates::HeldPermit;
@@ -28,6 +29,7 @@ pub(crate) struct SandboxInner {
     /// Whether the init phase failed. The next invocation runs the phase again.
     pub(super) has_failed: bool,
     pub(super) freeze: FreezeTimer,
+    pub(super) pause: PauseClock,
     pub(super) finishing: FinishTracker,
     pub(super) memory: Option<MemoryCharge>,
     pub(super) start_slot: Option<StartSlot>,
@@ -99,6 +101,7 @@ impl SandboxInner {
             peak: PeakMemory::default(),
             has_failed: false,
             freeze: FreezeTimer::default(),
+            pause: PauseClock::default(),
             finishing: FinishTracker::default(),
             memory: Some(memory),
             start_slot: None,
@@ -118,4 +121,6 @@ impl SandboxInner {
 pub(crate) struct CurrentInvocation {
     pub(crate) invocation: Invocation,
     pub(crate) taken_us: u64,
+    /// The sandbox's paused time before this invocation.
+    pub(crate) earlier_paused_us: u64,
 }

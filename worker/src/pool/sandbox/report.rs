@@ -16,6 +16,7 @@ pub(super) struct ReportState {
     pub(super) restore_began_us: Option<u64>,
     /// The end of the init phase.
     ready_us: Option<u64>,
+    init_paused_us: u64,
     /// The part of the init phase that the first invocation is billed for.
     billed_init_us: u64,
     has_reported: bool,
@@ -31,6 +32,7 @@ impl Sandbox {
     pub(super) fn start_reports(&self, inner: &mut SandboxInner, now_us: u64) {
         let state = &mut inner.times.reports;
         state.ready_us = Some(now_us);
+        state.init_paused_us = inner.pause.total_us(now_us);
         state.billed_init_us = inner.times.init_us.unwrap_or(0);
         state.cpu = CpuMeter::new(self.cpu_usage().unwrap_or_default());
     }
@@ -48,11 +50,16 @@ impl Sandbox {
         let ready_us = state.ready_us.unwrap_or(now_us);
         let delivered_us = current.taken_us.max(ready_us);
         let run_us = now_us.saturating_sub(delivered_us);
+        let earlier_paused_us = current.earlier_paused_us.max(state.init_paused_us);
         let cpu = state.cpu.add(run_us, || self.cpu_usage());
         let billed_us = duration_us + std::mem::take(&mut state.billed_init_us);
         let mut report = RunReport {
             worker_us: now_us.saturating_sub(current.invocation.received_us),
             run_us,
+            paused_us: inner
+                .pause
+                .total_us(now_us)
+                .saturating_sub(earlier_paused_us),
             throttled_us: cpu.map_or(0, |cpu| cpu.throttled_us),
             cpu_us: cpu.map(|cpu| cpu.used_us),
             max_memory_used_mib: inner.peak.mib.min(self.pool.memory_mib()),

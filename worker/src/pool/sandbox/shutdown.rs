@@ -27,6 +27,9 @@ impl Sandbox {
         };
         let mut inner = self.inner();
         inner.times.boost_until_us = None;
+        if inner.ext.is_some() {
+            self.resume(&mut inner);
+        }
         let is_thawed = inner.ext.is_none() || self.thaw(&mut inner);
         // A template served no invocation, so its extensions get no shutdown phase.
         let may_shut_down = is_thawed && !inner.snap_start.is_template();

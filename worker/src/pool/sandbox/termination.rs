@@ -92,18 +92,22 @@ impl Sandbox {
             return self.perform(todo);
         };
         inner.state = transition.next;
+        // After a pause, the function did not have the time that its timeout promises.
+        let was_paused = inner.pause.current_us(now) > 0;
+        let pressure = was_paused.then_some(FunctionFailure::MemoryPressure);
+        if was_paused {
+            self.on_memory_failure(&mut inner);
+        }
         match transition.outcome {
             Step::InitTimedOut => {
-                todo = Self::init_failed(&mut inner, FunctionFailure::InitTimedOut, now, self);
+                let failure = pressure.unwrap_or(FunctionFailure::InitTimedOut);
+                todo = Self::init_failed(&mut inner, failure, now, self);
                 todo.kill = Some(ShutdownReason::Timeout);
             }
             Step::ResponseTimedOut => {
                 todo.kill = Some(ShutdownReason::Timeout);
-                todo.ended = inner
-                    .requests
-                    .current
-                    .take()
-                    .map(|c| (c, CompletionCause::TimedOut));
+                let cause = pressure.map_or(CompletionCause::TimedOut, CompletionCause::Fault);
+                todo.ended = inner.requests.current.take().map(|c| (c, cause));
             }
             Step::KillForReset => {
                 todo.kill = Some(ShutdownReason::Timeout);
@@ -116,6 +120,10 @@ impl Sandbox {
         }
         drop(inner);
         self.perform(todo);
+        // Its memory already counts as free, so it gets no shutdown phase.
+        if was_paused && let Some(control) = self.launched.control.get() {
+            control.kill();
+        }
     }
 
     /// Records that every process has exited. If the init phase failed, only the pool refers to the

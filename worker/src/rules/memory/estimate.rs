@@ -29,7 +29,21 @@ impl MemoryPolicy {
     /// Returns the use at which the kernel pauses all sandboxes that grow. The gap above the total
     /// gives the worker time to act first.
     pub(crate) fn kernel_limit_mib(self) -> u64 {
-        self.total_mib + (self.total_mib / 16).max(256)
+        self.total_mib + 2 * self.tolerance_mib()
+    }
+
+    /// Returns the use above the total at which the worker no longer waits for memory to be freed.
+    pub(crate) fn tolerance_mib(self) -> u64 {
+        (self.total_mib / 32).max(128)
+    }
+
+    /// Returns the amount by which an account within its share may overdraw the estimates.
+    pub(crate) fn credit_mib(self) -> u64 {
+        if self.overcommit_percent > 100 {
+            self.tolerance_mib()
+        } else {
+            0
+        }
     }
 
     /// Applies the overcommit ratio to an estimate. A sandbox also pays for its driver slot, so
@@ -53,6 +67,8 @@ pub(crate) struct MemoryProfile {
     steady_since: Option<(MonotonicMs, u64)>,
     /// The estimate of another worker, which applies until this one has its own.
     pub(crate) hint_mib: Option<u64>,
+    /// The estimate of the function's last measured version, which applies without a hint.
+    pub(crate) inherited_mib: Option<u64>,
 }
 
 impl MemoryProfile {
@@ -98,7 +114,7 @@ impl MemoryProfile {
         policy.bound(mib.next_multiple_of(STEP_MIB), limit_mib)
     }
 
-    /// Returns [`Self::observed_mib`], or more until the version is measured: at first its limit,
+    /// Returns [`Self::observed_mib`], or more until the version is measured: at most its limit,
     /// which each run and each steady period halves. Otherwise a few long first invocations would
     /// block a worker for minutes.
     pub(crate) fn estimate_mib(&self, policy: MemoryPolicy, limit_mib: u64) -> u64 {
@@ -107,6 +123,7 @@ impl MemoryProfile {
             return observed_mib;
         }
         let prior_mib = limit_mib >> (self.runs + self.steady_periods);
+        let prior_mib = prior_mib.min(self.inherited_mib.unwrap_or(limit_mib));
         self.hint_mib
             .unwrap_or(prior_mib)
             .clamp(observed_mib, limit_mib)
@@ -149,6 +166,12 @@ impl Footprint {
     /// Returns the admitted memory that idle sandboxes may occupy until it is really needed.
     pub(crate) fn lendable_mib(self) -> u64 {
         self.when(Activity::Running, self.precaution_mib)
+    }
+
+    /// Returns the part of its estimate that a running sandbox does not use yet.
+    pub(crate) fn unfilled_mib(self) -> u64 {
+        self.admitted_mib()
+            .saturating_sub(self.used_mib.unwrap_or(0))
     }
 
     /// Returns what a running sandbox uses above its estimate.
