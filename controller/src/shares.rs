@@ -2,8 +2,7 @@
 //!
 //! The state is copied, written and sent to new controllers as a whole, so its size is limited. One
 //! half is a pool for IAM and Lambda, and the other half a pool for all other services. Within a
-//! pool, a share is a multiple of the free bytes, so no one consumer can fill the pool (dynamic
-//! thresholds: Choudhury and Hahne, 1998).
+//! pool, each consumer is limited to its share, so none can fill the pool.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -11,9 +10,14 @@ use std::io;
 use hearth_core::function::Function;
 use hearth_core::ids::AccountId;
 use hearth_core::name::FunctionName;
+use hearth_core::share::Share;
 use hearth_core::store::DocumentSizes;
 use serde::Serialize;
 
+/// The share of a pool for an account, and for a service in all accounts together.
+const SHARE: Share = Share::THREE_QUARTERS;
+/// The share of a pool for one service of one account.
+const SERVICE_SHARE: Share = Share::HALF;
 /// Each service of each account is guaranteed the pool's size divided by this number, unless the
 /// pool is full.
 const GUARANTEED_DIVISOR: u64 = 256;
@@ -108,18 +112,18 @@ impl Usage<'_> {
         }
         // The overdraft is added to the largest possible share, not to the current one, because
         // other consumers may have shrunk the current share below the bytes already in use.
-        let exceeds = |used: u64, factor: u64| {
+        let exceeds = |used: u64, share: Share| {
             if growth.may_overdraw {
-                used + growth.bytes > pool * factor / (factor + 1) + overdraft
+                used + growth.bytes > share.part_of(pool) + overdraft
             } else {
-                used + growth.bytes > pool.saturating_sub(in_pool) * factor
+                used + growth.bytes > share.limit(pool.saturating_sub(in_pool))
             }
         };
-        if exceeds(of_account, 1) {
+        if exceeds(of_account, SERVICE_SHARE) {
             exceeded(format!("the service {service} in account {account}"))
-        } else if exceeds(in_account, 3) {
+        } else if exceeds(in_account, SHARE) {
             exceeded(format!("account {account}"))
-        } else if exceeds(in_service, 3) {
+        } else if exceeds(in_service, SHARE) {
             exceeded(format!("the service {service}"))
         } else {
             Ok(())
@@ -155,13 +159,11 @@ impl Usage<'_> {
                 } else {
                     general_free
                 };
-                // A consumer that may use `n` times the free bytes can grow to `n / (n + 1)` of the
-                // sum of its own and the free bytes.
-                let percent = |used: u64, n: u64| used * 100 / ((used + free) * n / (n + 1)).max(1);
                 let (in_account, in_service) = self.sums(Some(account), service);
                 let guaranteed = in_service * 100 / (pool / GUARANTEED_DIVISOR).max(1);
-                percent(in_service, 1)
-                    .max(percent(in_account, 3))
+                SERVICE_SHARE
+                    .used_percent(in_service, free)
+                    .max(SHARE.used_percent(in_account, free))
                     .min(guaranteed)
             });
             AccountUsage {

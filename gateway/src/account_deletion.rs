@@ -12,7 +12,7 @@ use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_core::store::{
     DocumentQuery, DocumentType as _, DocumentWrite, TRANSACTION_MAX, Transaction,
 };
-use hearth_kit::{CallError, Caller, Context, RequestInfo, unavailable};
+use hearth_kit::{CallError, Caller, Context, Permissions, RequestInfo, WorkKind, unavailable};
 use hearth_s3events::BucketOwner;
 use http::{HeaderValue, Method, StatusCode};
 use serde_json::{Value, json};
@@ -42,8 +42,11 @@ pub(crate) async fn run(app: Arc<App>) {
             if record.state != AccountState::Deleting {
                 continue;
             }
-            let cx =
+            let mut cx =
                 platform::context(&app, &Caller::root(account.clone()), RequestInfo::default());
+            // Neither the account's state nor its policies may stop its deletion.
+            cx.request.work = WorkKind::Maintenance;
+            cx.permissions = Permissions::all();
             let attempt = Box::pin(delete_data(&app, &cx));
             let Ok(result) = tokio::time::timeout(ATTEMPT_MAX, attempt).await else {
                 info!(%account, "deleting the account takes long, and continues in a new attempt");

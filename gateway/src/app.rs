@@ -4,14 +4,14 @@
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
-use hearth_aws_protocol::ApiError;
 use hearth_core::ids::{AccountId, MonotonicMs};
-use hearth_kit::NodeComponents;
-use hearth_lambda::{LambdaComponents, ThrottleReason, throttled};
+use hearth_kit::{MemoryShare, NodeComponents};
+use hearth_lambda::LambdaComponents;
 use hearth_node::NodeEnv;
 use hearth_node::shutdown::Shutdown;
 use hearth_routing::{
-    AccountShares, Budget, ControllerClient, DrainHandle, FunctionContext, RequestRates,
+    AccountShares, Budget, BudgetShare, ControllerClient, DrainHandle, FunctionContext,
+    RequestRates,
 };
 
 use crate::auth::Authenticator;
@@ -49,30 +49,6 @@ impl App {
         MonotonicMs(self.node_env.clock.monotonic_ms())
     }
 
-    /// Delays or throttles a request if its account is above its request rate. The signature must be
-    /// verified, so that no other client can use up the quota.
-    pub(crate) async fn pace(
-        &self,
-        account: &AccountId,
-        body_bytes: usize,
-    ) -> Result<(), ApiError> {
-        let member = (account != self.auth.root()).then(|| self.services.mirror.account(account));
-        let Some(rate) = member.flatten().and_then(|record| record.request_rate) else {
-            return Ok(());
-        };
-        let Some(delay) =
-            self.admission
-                .request_rates
-                .reserve(account, rate, body_bytes, self.now())
-        else {
-            return Err(throttled(ThrottleReason::CallerRateLimitExceeded).with_retry_after(1));
-        };
-        if !delay.is_zero() {
-            tokio::time::sleep(delay).await;
-        }
-        Ok(())
-    }
-
     /// Returns the wall-clock time.
     pub(crate) fn unix_ms(&self) -> u64 {
         self.node_env.clock.unix_ms()
@@ -87,7 +63,7 @@ pub(crate) struct AdmissionControl {
     pub(crate) metrics: Metrics,
     /// The budget for the number of requests in flight.
     pub(crate) requests: Arc<Budget>,
-    /// The budget for the bytes of bodies in memory.
+    /// The budget for the bytes of bodies in memory, and of what services reserve.
     pub(crate) body_memory: Arc<Budget>,
     /// The budget for the bytes of code packages being sent to clients. It is separate from
     /// `body_memory`, so that downloads never cause other requests to be rejected.
@@ -99,7 +75,11 @@ pub(crate) struct AdmissionControl {
     pub(crate) request_shares: Arc<AccountShares>,
     pub(crate) body_memory_shares: Arc<AccountShares>,
     pub(crate) unauthenticated_shares: Arc<AccountShares>,
-    request_rates: RequestRates,
+    /// A second, lower limit for what services reserve, so that an account whose workflows have
+    /// reached it can still send requests.
+    service_memory: Arc<Budget>,
+    service_memory_shares: Arc<AccountShares>,
+    pub(crate) request_rates: RequestRates,
     pub(crate) authorizations: AuthorizationCache,
 }
 
@@ -109,6 +89,7 @@ impl AdmissionControl {
         let code_memory = Budget::new(options.max_body_memory.as_usize());
         let requests = Budget::new(options.max_requests as usize);
         let unauthenticated = body_memory.part();
+        let service_memory = Budget::new(options.max_body_memory.as_usize() / 4 * 3);
         Self {
             drain,
             metrics,
@@ -120,6 +101,8 @@ impl AdmissionControl {
             code_memory,
             unauthenticated,
             body_memory,
+            service_memory_shares: AccountShares::new(&service_memory),
+            service_memory,
             request_rates: RequestRates::default(),
             authorizations: AuthorizationCache::default(),
         }
@@ -144,5 +127,49 @@ impl AdmissionControl {
         let budget = self.unassigned_requests();
         budget.assign(account);
         budget
+    }
+
+    /// Returns an empty amount in an account's share of `body_memory`.
+    pub(crate) fn account_memory(&self, account: &AccountId) -> Box<dyn MemoryShare> {
+        let budgets = [
+            self.service_memory_shares.for_request(&self.service_memory),
+            self.body_memory_shares.for_request(&self.body_memory),
+        ];
+        Box::new(AccountMemory {
+            shares: budgets.map(|budget| {
+                budget.assign(account);
+                budget.empty_share()
+            }),
+            bytes: 0,
+        })
+    }
+}
+
+/// The memory that a service has reserved for an account. It counts in both budgets.
+#[derive(Debug)]
+struct AccountMemory {
+    shares: [BudgetShare; 2],
+    bytes: usize,
+}
+
+impl MemoryShare for AccountMemory {
+    fn grow(&mut self, bytes: usize) -> bool {
+        let has_room = self.shares.iter().all(|share| share.grow(bytes));
+        if has_room {
+            self.bytes += bytes;
+        } else {
+            self.replace(self.bytes);
+        }
+        has_room
+    }
+
+    fn replace(&mut self, bytes: usize) {
+        for share in &mut self.shares {
+            let budget = Arc::clone(share.budget());
+            // The old amount is released first, or both would count against other accounts.
+            *share = budget.empty_share();
+            *share = budget.hold(bytes);
+        }
+        self.bytes = bytes;
     }
 }

@@ -18,7 +18,7 @@ use hearth_aws_protocol::sigv4::{
 use hearth_core::account::ManagementRootKey;
 use hearth_core::ids::AccountId;
 use hearth_iam::access_key_purpose;
-use hearth_kit::{Caller, Identity};
+use hearth_kit::{Caller, Identity, LongTermKey};
 use hearth_lambda::codes;
 use hearth_node::credentials::Session;
 use http::Uri;
@@ -310,7 +310,7 @@ impl Authenticator {
         }
         let root_of = |account: AccountId| {
             AccessKeyLookup::Caller(Caller {
-                root_key_id: Some(key.to_owned()),
+                key: Some(LongTermKey::Root(key.to_owned())),
                 ..Caller::root(account)
             })
         };
@@ -342,7 +342,7 @@ impl Authenticator {
             source: None,
             issued_ms: None,
             lacks_mfa: false,
-            root_key_id: None,
+            key: Some(LongTermKey::User(key.to_owned())),
         };
         (AccessKeyLookup::Caller(caller), Some(secret))
     }
@@ -360,7 +360,7 @@ impl Authenticator {
     }
 
     /// Whether an id is that of the current root key of any account.
-    fn is_root_key(&self, id: &str) -> bool {
+    pub(crate) fn is_root_key(&self, id: &str) -> bool {
         self.management_key(id).is_some() || self.iam.directory.root_of(id).is_some()
     }
 

@@ -6,7 +6,7 @@ use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::sigv4::{self, CONTENT_SHA256, digest};
 use hearth_cloudtrail::ApiCall;
-use hearth_kit::{CallError, Context, Identity, ServiceCall};
+use hearth_kit::{Admission, CallError, Context, Identity, ServiceCall};
 use hearth_node::credentials::{Session, SessionOwner};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
@@ -29,6 +29,7 @@ const SIGNING_SESSION_MS: u64 = 60_000;
 pub(crate) async fn call_external(
     app: &App,
     cx: &Context,
+    admission: &Admission,
     call: ServiceCall<'_>,
 ) -> Result<Map<String, Value>, CallError> {
     let known =
@@ -45,7 +46,7 @@ pub(crate) async fn call_external(
         .body(body);
     let request =
         request.map_err(|error| CallError::new("InternalFailure", error.to_string(), 500))?;
-    let response = send(app, cx, call.service, request).await?;
+    let response = send(app, cx, admission, call.service, request).await?;
     let (status, body) = (response.status(), response.into_body());
     let members: Map<String, Value> = match serde_json::from_slice(&body) {
         Ok(members) => members,
@@ -77,6 +78,7 @@ pub(crate) async fn call_external(
 pub(crate) async fn send(
     app: &App,
     cx: &Context,
+    _admission: &Admission,
     service: &str,
     request: Request<Bytes>,
 ) -> Result<Response<Bytes>, CallError> {
@@ -86,7 +88,7 @@ pub(crate) async fn send(
     };
     let (parts, body) = request.into_parts();
     let audited = audited_request(cx, name, &parts, &body);
-    let response = forward(app, cx, service, parts, body).await;
+    let response = forward(app, &cx.within_call(), service, parts, body).await;
     if let Some(call) = audited {
         let status = response.as_ref().map_or_else(
             |failure| failure.status,
@@ -179,6 +181,7 @@ async fn forward(
     mut parts: Parts,
     body: Bytes,
 ) -> Result<Response<Bytes>, CallError> {
+    let prefix = parts.extensions.get().copied();
     let response = if service == Service::S3 {
         let value = HeaderValue::try_from(hex::encode(digest(&body)));
         parts
@@ -192,8 +195,12 @@ async fn forward(
         Box::pin(json::send(app, cx, service, parts, body)).await?
     };
     let (parts, body) = response.into_parts();
-    let read = Limited::new(body, RESPONSE_MAX_BYTES).collect().await;
+    let body = Limited::new(body, RESPONSE_MAX_BYTES);
+    let read = match prefix {
+        Some(prefix) => crate::web::read_prefix(body, prefix).await,
+        None => body.collect().await.map(|read| read.to_bytes()),
+    };
     let read =
         read.map_err(|error| CallError::new("ServiceUnavailable", error.to_string(), 503))?;
-    Ok(Response::from_parts(parts, read.to_bytes()))
+    Ok(Response::from_parts(parts, read))
 }

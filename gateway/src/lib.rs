@@ -7,6 +7,7 @@
 //! `Options::telemetry`.
 
 mod account_deletion;
+mod admission;
 mod app;
 mod auth;
 mod blobs;
@@ -397,8 +398,9 @@ fn parts(options: &Options, metrics: &hearth_node::metrics::Metrics) -> NodeComp
         "Outcomes of messages by consumer",
     );
     let processes = jsonata::JsonataProcesses::default();
-    let runner =
-        hearth_stepfunctions::JsonataRunner(Box::new(move |request| processes.evaluate(request)));
+    let runner = hearth_stepfunctions::JsonataRunner(Box::new(move |account, request| {
+        processes.evaluate(account, request)
+    }));
     let parts = NodeComponents::default()
         .with(Arc::new(runner))
         .with(Arc::new(ConsumerMetrics::new(outcomes)))

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use hearth_aws_protocol::model::{Model, Operation};
 use hearth_aws_protocol::{ApiError, codes};
 use hearth_cloudtrail::{ApiCall, is_data_event, is_read_only};
@@ -21,13 +22,16 @@ use hearth_kit::cloudformation::ResourceTypes;
 use hearth_kit::durable::EncryptedBlob;
 use hearth_kit::messages::Messages;
 use hearth_kit::{
-    AccessQuery, CallError, Caller, Context, Identity, InputMembers, Invocation as Invoking,
-    InvocationOutput, Mirror, NodeComponents, PermissionEvaluator, Permissions, Platform,
-    RequestInfo, Service, ServiceCall, Signer, StreamedInvocation, Tags,
+    AccessQuery, Admission, CallError, Caller, Context, Identity, InputMembers,
+    Invocation as Invoking, InvocationOutput, MemoryShare, Mirror, NodeComponents,
+    PermissionEvaluator, Permissions, Platform, RequestInfo, Service, ServiceCall, Signer,
+    StreamedInvocation, Tags, WorkKind,
 };
-use hearth_lambda::invoke::{Invocation, InvokingPrincipal as Inviting, Trace, prepare, run};
+use hearth_lambda::invoke::{
+    Invocation, InvokingPrincipal as Inviting, Trace, prepare, run, service_wait_policy,
+};
 use hearth_records::Trigger;
-use hearth_routing::InvokeCall;
+use hearth_routing::{BackgroundCall, InvokeCall, WaitPolicy};
 use http::request::Parts as Head;
 use serde_json::{Map, Value};
 use tracing::{Instrument as _, debug_span};
@@ -46,11 +50,20 @@ pub(crate) fn context(app: &Arc<App>, caller: &Caller, request_info: RequestInfo
     Context {
         caller: caller.clone(),
         permissions: permissions(app, caller.clone()),
-        request: request_info,
+        request: RequestInfo {
+            work: WorkKind::Request,
+            ..request_info
+        },
         region: app.functions.catalog.region.as_str().into(),
         platform: Arc::clone(app) as Arc<dyn Platform>,
         journal: None,
     }
+}
+
+/// Returns the anonymous context in which an account's background work starts.
+pub(crate) fn background_context(app: &Arc<App>, account: AccountId) -> Context {
+    let cx = context(app, &Caller::anonymous(account), RequestInfo::default());
+    cx.for_work(WorkKind::Background)
 }
 
 /// The policies that apply to one caller.
@@ -74,6 +87,9 @@ impl Inviting for InvocationCaller<'_> {
     fn source(&self) -> String {
         self.caller.source()
     }
+    fn wait_policy(&self) -> WaitPolicy {
+        WaitPolicy::Shed
+    }
     fn is_allowed(&self, question: &AccessQuery<'_>) -> bool {
         let access = access(self.app, question);
         authority::resource_policy_allows(&self.app.iam.directory, self.caller, &access)
@@ -93,6 +109,9 @@ impl Inviting for ResourceInvoker<'_> {
     }
     fn source(&self) -> String {
         self.0.source_arn.to_owned()
+    }
+    fn wait_policy(&self) -> WaitPolicy {
+        service_wait_policy(self.0.source_arn)
     }
     fn is_owner(&self) -> bool {
         false
@@ -134,6 +153,7 @@ fn permissions(app: &Arc<App>, caller: Caller) -> Permissions {
 
 impl PermissionEvaluator for CallerPolicies {
     fn check(&self, question: &AccessQuery<'_>) -> std::result::Result<(), ApiError> {
+        self.app.check_credentials(&self.caller)?;
         let access = access(&self.app, question);
         authority::check(&self.app.iam.directory, &self.caller, &access).map_err(|error| {
             let code = match error.code {
@@ -211,6 +231,8 @@ impl App {
         let mut call = prepare(&self.lambda, request)
             .await
             .map_err(invocation_error)?;
+        // The caller may only stand in for the function's owner.
+        call.wait = service_wait_policy(target.source_arn);
         call.origin.trigger = Trigger {
             request_id: Some(target.request.id.clone()).filter(|id| !id.is_empty()),
             ..Trigger::from_source(target.source_arn.to_owned())
@@ -286,6 +308,17 @@ impl Platform for App {
             .await;
     }
 
+    async fn run_task(&self, account: &AccountId, work: BoxFuture<'static, ()>) {
+        let pool = self.parts.get::<ComputePool>();
+        pool.expect("a gateway is built with it")
+            .run_task(account, work)
+            .await;
+    }
+
+    fn memory_share(&self, account: &AccountId) -> Option<Box<dyn MemoryShare>> {
+        Some(self.admission.account_memory(account))
+    }
+
     fn mirror(&self) -> &Mirror {
         &self.services.mirror
     }
@@ -296,6 +329,23 @@ impl Platform for App {
 
     fn messages(&self) -> &dyn Messages {
         &self.lambda.events.log
+    }
+
+    async fn admit(&self, cx: &Context, bytes: usize) -> std::result::Result<Admission, ApiError> {
+        self.admit_call(&cx.caller, cx.request.work, bytes).await
+    }
+
+    fn admit_attempt(
+        &self,
+        account: &AccountId,
+        bytes: usize,
+        has_waited: bool,
+    ) -> std::result::Result<Admission, Duration> {
+        Self::admit_attempt(self, account, BackgroundCall { bytes, has_waited })
+    }
+
+    fn check_credentials(&self, caller: &Caller) -> std::result::Result<(), ApiError> {
+        Self::check_credentials(self, caller)
     }
 
     fn permissions(&self, caller: &Caller) -> Permissions {
@@ -315,6 +365,7 @@ impl Platform for App {
         action: &str,
         arn: &str,
     ) -> std::result::Result<(), ApiError> {
+        let _admission = cx.admit(0).await?;
         match proxy::service_by_name(Arn::parts(arn).service) {
             Some(_) => {
                 proxy::authorize(
@@ -360,6 +411,14 @@ impl Platform for App {
     }
 
     async fn invoke(&self, invocation: Invoking<'_>, payload: Bytes) -> Result<InvocationOutput> {
+        let service = Caller::service(
+            invocation.account,
+            invocation.service,
+            invocation.source_arn,
+        );
+        let admitted = self.admit_call(&service, invocation.request.work, payload.len());
+        let _admission = admitted.await.map_err(invocation_error)?;
+
         let caller = ResourceInvoker(invocation);
         let call = self.prepare_call(&caller, invocation, payload).await?;
         let outcome = run(&self.lambda, call).await.map_err(invocation_error)?;
@@ -375,11 +434,12 @@ impl Platform for App {
     async fn call(
         &self,
         cx: &Context,
+        admission: &Admission,
         call: ServiceCall<'_>,
     ) -> std::result::Result<Map<String, Value>, CallError> {
         let service = self.services.find_operation(call.service, call.operation);
         let Some((service, operation)) = service else {
-            return calls::call_external(self, cx, call).await;
+            return calls::call_external(self, cx, admission, call).await;
         };
         check_started(self)?;
         let members = InputMembers::from_internal_call(operation, call.input);
@@ -395,7 +455,7 @@ impl Platform for App {
                     operation = operation.name
                 );
                 service
-                    .call(cx, operation.name, members)
+                    .call(cx, admission, operation.name, members)
                     .instrument(span)
                     .await
             }
@@ -450,7 +510,8 @@ impl Platform for App {
         request: http::Request<Bytes>,
     ) -> std::result::Result<http::Response<Bytes>, CallError> {
         cx.check_identity()?;
-        calls::send(self, cx, service, request).await
+        let admission = cx.admit(request.body().len()).await?;
+        calls::send(self, cx, &admission, service, request).await
     }
 
     async fn storage_usage(&self) -> Option<BTreeMap<String, u64>> {
@@ -459,9 +520,10 @@ impl Platform for App {
 
     async fn fetch(
         &self,
-        account: &AccountId,
+        cx: &Context,
         request: http::Request<Bytes>,
     ) -> std::result::Result<http::Response<Bytes>, CallError> {
+        let _admission = cx.admit(request.body().len()).await?;
         let (parts, body) = request.into_parts();
         // Serve the documents of this cluster's user pools locally, because their issuer URLs point
         // to AWS.
@@ -480,7 +542,7 @@ impl Platform for App {
         let names = &PublicEndpoint::from_app(self).names;
         OutboundClient::ready(self)
             .await?
-            .fetch(account, request, names)
+            .fetch(cx.account(), request, names)
             .await
             // The message is left out, because it may quote a URL with credentials.
             .inspect_err(|error| {
@@ -494,9 +556,11 @@ impl Platform for App {
 
     async fn relay(
         &self,
+        cx: &Context,
         gateway: &str,
         request: http::Request<Bytes>,
     ) -> std::result::Result<http::Response<Bytes>, CallError> {
+        let _admission = cx.admit(request.body().len()).await?;
         OutboundClient::from_app(self).relay(gateway, request).await
     }
 

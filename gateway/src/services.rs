@@ -13,9 +13,7 @@ use hearth_core::Backoff;
 use hearth_core::ids::AccountId;
 use hearth_kit::cloudformation::ResourceTypes;
 use hearth_kit::durable::jobs::JobDrain;
-use hearth_kit::{
-    BackgroundTaskFn, Caller, Mirror, NodeComponents, RequestInfo, Service, deliveries, timers,
-};
+use hearth_kit::{BackgroundTaskFn, Mirror, NodeComponents, Service, deliveries, timers};
 use hearth_node::shutdown::Shutdown;
 use hearth_traces::Exporter;
 use http::Method;
@@ -314,11 +312,8 @@ pub(crate) fn start_background_work(app: &Arc<App>, shutdown: &Shutdown) {
         crate::account_deletion::run(Arc::clone(app)).boxed(),
     );
     for (name, work) in app.services.work() {
-        let caller = Caller::anonymous(app.auth.root().clone());
-        spawn(
-            name,
-            work(platform::context(app, &caller, RequestInfo::default())),
-        );
+        let cx = platform::background_context(app, app.auth.root().clone());
+        spawn(name, work(cx));
     }
 }
 
@@ -328,8 +323,7 @@ fn start_span_export(app: &Arc<App>, shutdown: &Shutdown) {
     let Some(exporter) = Exporter::new(url, &app.functions.catalog.region).map(Arc::new) else {
         return;
     };
-    let owner = Caller::anonymous(app.auth.root().clone());
-    let cx = platform::context(app, &owner, RequestInfo::default());
+    let cx = platform::background_context(app, app.auth.root().clone());
     let (queue, token) = (Arc::clone(&exporter), shutdown.token());
     cx.part::<hearth_records::RecordBuffer>()
         .set_observer(move |account, record| queue.push(account, record));
@@ -376,8 +370,7 @@ pub(crate) async fn hand_over_jobs(app: Arc<App>, serving: CancellationToken) {
 
 /// Stores the billing usage, audit events and uses of keys that are still buffered at this gateway.
 pub(crate) async fn flush_usage(app: Arc<App>) {
-    let owner = Caller::anonymous(app.auth.root().clone());
-    let cx = platform::context(&app, &owner, RequestInfo::default());
+    let cx = platform::background_context(&app, app.auth.root().clone());
     let records = futures::future::join3(
         hearth_logs::records::flush(&cx),
         hearth_cloudtrail::flush(&cx),
@@ -395,9 +388,8 @@ pub(crate) async fn flush_usage(app: Arc<App>) {
 
 /// Performs the services' pending deliveries.
 async fn deliver(app: Arc<App>) {
-    let owner = Caller::anonymous(app.auth.root().clone());
-    let cx = platform::context(&app, &owner, RequestInfo::default());
-    let find = |name: &str| app.services.by_client_name(name)?.deliver();
+    let cx = platform::background_context(&app, app.auth.root().clone());
+    let find = move |name: &str| app.services.by_client_name(name)?.deliver();
     deliveries::work(&cx, find).await;
 }
 
@@ -429,7 +421,7 @@ async fn rebuild_timers(app: Arc<App>) {
 
 /// Returns the number of services that failed.
 async fn rebuild_timers_of_account(app: &Arc<App>, account: AccountId) -> usize {
-    let cx = platform::context(app, &Caller::anonymous(account), RequestInfo::default());
+    let cx = platform::background_context(app, account);
     let mut failures = 0;
     for service in &app.services.all {
         if let Err(error) = service.rebuild_timers(&cx).await {
@@ -454,7 +446,7 @@ async fn run_scheduled_work(app: Arc<App>) {
 }
 
 async fn keep_up_account(app: &Arc<App>, account: AccountId) {
-    let cx = platform::context(app, &Caller::anonymous(account), RequestInfo::default());
+    let cx = platform::background_context(app, account);
     for service in &app.services.all {
         let done = tokio::time::timeout(KEEP_UP_MAX, service.run_periodic_task(&cx)).await;
         let (account, service) = (cx.account(), service.model.name);

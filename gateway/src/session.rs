@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hearth_core::iam::{IamKey, SessionAttributes};
 use hearth_core::policy::Policy;
-use hearth_kit::{Caller, Directory, Identity, SessionPolicies};
+use hearth_kit::{Caller, Directory, Identity, LongTermKey, SessionPolicies};
 use hearth_node::credentials::{Session, SessionOwner};
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -76,7 +76,7 @@ pub(crate) fn caller(session: &Session, directory: &Directory) -> Option<Caller>
             session.owner,
             SessionOwner::Root | SessionOwner::User { .. }
         ),
-        root_key_id: session.root_key_id.clone(),
+        key: session.root_key_id.clone().map(LongTermKey::Root),
     })
 }
 

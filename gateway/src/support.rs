@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use hearth_core::ids::AccountId;
-use hearth_kit::{CallError, Caller, Context, Platform as _, RequestInfo};
+use hearth_kit::{CallError, Caller, Context, Platform as _, RequestInfo, WorkKind};
 use hearth_lambda::sources::{Brokers, PipeBatch, PipeBatchOutcome, SourceSupport};
 use serde_json::Value;
 
@@ -37,7 +37,13 @@ impl SourceSupport for OfGateway {
         let Some(cx) = self.context(batch.account, batch.trace_id) else {
             return PipeBatchOutcome::Rejected("the gateway is shutting down".to_owned());
         };
-        match hearth_pipes::pass(&cx, batch.pipe, batch.records).await {
+        match hearth_pipes::pass(
+            &cx.for_work(WorkKind::Background),
+            batch.pipe,
+            batch.records,
+        )
+        .await
+        {
             Ok(outcomes) => PipeBatchOutcome::Done(outcomes),
             Err(failure) => {
                 // Only the message of an access denial is logged, because other messages may quote
@@ -76,9 +82,8 @@ impl SourceSupport for OfGateway {
         let request = RequestInfo {
             id: app.node_env.random.uuid(),
             origin: format!("http://{}", app.address()),
-            on_behalf_of: None,
-            nesting: 0,
             trace_id: trace_id.to_owned(),
+            ..RequestInfo::default()
         };
         Some(platform::context(
             &app,

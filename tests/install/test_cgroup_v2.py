@@ -3,13 +3,17 @@
 That machine is emulated, and so very slow: it needs an idle host. The other roles run on an ordinary test machine."""
 
 import contextlib
+import os
 import socket
 import subprocess
+import types
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from machines import site
+from support import overcommit
+from support.accounts import create_account
 from support.harness import ROOT, CommandError, create, invoke, invoke_ok, until
 from support.namespaces import inside, run
 from support.principals import error_of
@@ -118,22 +122,38 @@ def test_a_function_has_only_its_own_memory_and_cpu_time(client, name):
     assert unit_property("MainPID") == pid
 
 
-def test_overcommitted_sandboxes_that_grow_are_terminated_and_the_worker_is_not(client, name):
+def test_overcommitted_sandboxes_that_grow_take_turns_and_the_worker_survives(client, name):
     create(client, name, {"app.py": APP}, MemorySize=1024, Timeout=240)
     for _ in range(4):
         invoke_ok(client, name, {})
     pid, count = unit_property("MainPID"), 5
     with socket.create_server(("10.0.0.254", 0)) as barrier, ThreadPoolExecutor(count) as pool:
         barrier.settimeout(120)
-        event = {"barrier": barrier.getsockname(), "mib": 600, "sleep": 30}
+        event = {"barrier": barrier.getsockname(), "mib": 600, "sleep": 5}
         calls = [pool.submit(error_of, invoke_ok, client=client, name=name, payload=event) for _ in range(count)]
         # All of them run at once, although their limits add up to more than the machine has.
         for connection, _ in [barrier.accept() for _ in calls]:
             connection.close()
-    assert {call.result()[0] for call in calls} == {"", "ServiceException"}
+    assert {call.result()[0] for call in calls} == {""}
     assert unit_property("MainPID") == pid
     assert shell(f"grep '^oom ' {UNIT}/memory.events.local") == "oom 0"
     client.delete_function(FunctionName=name)
+
+
+@pytest.fixture(scope="module")
+def blue(machines):
+    info = {"endpoint": "http://10.0.0.1:9100", "region": "us-east-1"}
+    machines[1].run("hearth ca export >ca.pem")
+    ca_bundle = str(machines[1].file("/root/ca.pem"))
+    variables = os.environ | machines.secrets | {"AWS_ENDPOINT_URL": info["endpoint"], "AWS_CA_BUNDLE": ca_bundle}
+    return create_account(types.SimpleNamespace(info=info, env=lambda: variables), "blue")
+
+
+@pytest.mark.parametrize("case", overcommit.SCALABLE_CASES, ids=lambda case: case.__name__)
+def test_overcommit(client, blue, name, case):
+    neighbour = blue.client(read_timeout=300, proxies={})
+    with overcommit.FullWorker(OFFERED_MIB, shell, client, neighbour, blue.role, name) as worker:
+        case(worker)
 
 
 def test_a_function_reaches_other_machines_but_no_internal_port(client, name):

@@ -13,7 +13,11 @@ from support.tools import SAM, venv
 
 
 def with_sam(env):
-    return {**env, "PATH": f"{venv(SAM) / 'bin'}:{env['PATH']}", "SAM_CLI_TELEMETRY": "0"}
+    return {
+        **env,
+        "PATH": f"{venv(SAM) / 'bin'}:{os.path.dirname(sys.executable)}:{env['PATH']}",
+        "SAM_CLI_TELEMETRY": "0",
+    }
 
 
 class Album:

@@ -48,7 +48,8 @@ def test_sam_deploys_a_function_of_nodejs(release, tmp_path):
     (tmp_path / "code").mkdir()
     (tmp_path / "code" / "index.mjs").write_text(COUNTER)
     with release.forwarded() as env:
-        options = ["--stack-name", "counter", "--resolve-s3", "--capabilities", "CAPABILITY_IAM"]
+        client(env, "s3").create_bucket(Bucket="counter-code")
+        options = ["--stack-name", "counter", "--s3-bucket", "counter-code", "--capabilities", "CAPABILITY_IAM"]
         run("sam", "deploy", *options, cwd=tmp_path, env=with_sam(env))
         (stack,) = client(env, "cloudformation").describe_stacks(StackName="counter")["Stacks"]
         url = stack["Outputs"][0]["OutputValue"]

@@ -29,14 +29,14 @@ class Account:
     def info(self):
         return self.cluster.info
 
-    def client(self, service="lambda", retries=0):
+    def client(self, service="lambda", retries=0, **config):
         return self.session.client(
             service,
             endpoint_url=self.info["endpoint"],
             region_name=self.info["region"],
             aws_access_key_id=self.keys["AccessKeyId"],
             aws_secret_access_key=self.keys["SecretAccessKey"],
-            config=Config(retries={"max_attempts": retries}),
+            config=Config(retries={"max_attempts": retries}, **config),
         )
 
     def arn(self, service, resource):

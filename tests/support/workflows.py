@@ -79,3 +79,11 @@ def check_history(events):
     kinds = [event["type"] for event in events]
     assert kinds.count("ExecutionStarted") == 1 and kinds[0] == "ExecutionStarted"
     assert sum(kind in ENDS for kind in kinds) == 1 + kinds.count("ExecutionRedriven") and kinds[-1] in ENDS
+
+
+def create_connection(cluster):
+    """Returns the ARN of a new connection for HTTP tasks."""
+    key = {"ApiKeyAuthParameters": {"ApiKeyName": "x-key", "ApiKeyValue": "secret"}}
+    return cluster.client(service="events").create_connection(
+        Name=f"c-{uuid.uuid4().hex[:10]}", AuthorizationType="API_KEY", AuthParameters=key
+    )["ConnectionArn"]

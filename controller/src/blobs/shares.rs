@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use hearth_core::ids::{AccountId, Digest};
+use hearth_core::share::Share;
 use hearth_node::clock::SharedClock;
 use hearth_node::disk::DiskBudget;
-use hearth_node::share::share_of;
 use parking_lot::Mutex;
 
 /// The space of the smallest file.
@@ -92,7 +92,7 @@ impl Ledger {
             }
         }
         let used = referenced.into_values().fold(used, u64::saturating_add);
-        if used > share_of(left.saturating_sub(self.unwritten)) {
+        if used > Share::FOUR_FIFTHS.limit(left.saturating_sub(self.unwritten)) {
             return Err(ShareError::Exceeded);
         }
         Ok(())

@@ -7,11 +7,13 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use hearth_kit::TargetMessage;
+use hearth_core::Arn;
 use hearth_kit::requests::{
-    BatchEntry, DeleteMessageBatch, GetQueueAttributes, GetQueueUrl, QueueMessage, QueueUrl,
-    Receipt, ReceiveMessage, Request, SendMessage,
+    BatchEntry, BatchResponse, DeleteMessageBatch, GetQueueAttributes, GetQueueUrl, QueueMessage,
+    QueueUrl, Receipt, ReceiveMessage, Request, SendMessage,
 };
+use hearth_kit::{Context, TargetMessage};
+use serde::Serialize;
 
 use crate::arn::{self, Target};
 use crate::client::{Endpoint, UnsignedRequest};
@@ -30,6 +32,29 @@ const RECEIVE_WAIT_MAX_S: u64 = 20;
 const DELETE_TRIES: u32 = 2;
 /// The largest response with messages: ten messages of 1 MiB each, as JSON.
 const MESSAGES_MAX_BYTES: usize = 32 * 1024 * 1024;
+
+/// The service that receives messages for functions and pipes.
+const READER: &str = "lambda.amazonaws.com";
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ChangeMessageVisibilityBatch<'a> {
+    queue_url: &'a str,
+    entries: Vec<BatchEntry<VisibilityChange<'a>>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct VisibilityChange<'a> {
+    receipt_handle: &'a str,
+    visibility_timeout: u64,
+}
+
+impl Request for ChangeMessageVisibilityBatch<'_> {
+    const SERVICE: &'static str = "sqs";
+    const OPERATION: &'static str = "ChangeMessageVisibilityBatch";
+    type Response = BatchResponse;
+}
 
 /// A queue, with the connection through which a sender is authorized to perform one action on it.
 struct Queue<'a> {
@@ -118,6 +143,52 @@ impl Services {
             }
         }
         all
+    }
+
+    /// Hides at most [`RECEIVED_MAX`] received messages for `timeout` from now on.
+    ///
+    /// This is part of receiving them, and needs no permission of its own, because
+    /// `AWSLambdaSQSQueueExecutionRole` has none. Only a server with `as_role` requires
+    /// `sqs:ChangeMessageVisibility`.
+    ///
+    /// # Errors
+    /// See [`ServiceError`]. If some messages could not be hidden, the first error is returned.
+    pub async fn hide_in_queue(
+        &self,
+        receiver: &Sender<'_>,
+        queue_arn: &str,
+        receipt_handles: &[&str],
+        timeout: Duration,
+    ) -> Result<(), ServiceError> {
+        // The cluster's own SQS accepts only the handles that it gave to a receiver of the queue.
+        let as_service = |role: Context| {
+            let owner = Arn::parts(queue_arn).owner();
+            let owner = role.in_account(owner.as_ref().unwrap_or_else(|| role.account()));
+            owner.service_linked(READER, &["sqs:ChangeMessageVisibility"], queue_arn)
+        };
+        let service = Sender {
+            token: Box::new(|| None),
+            session: receiver.session.clone().map(as_service),
+            ..*receiver
+        };
+        let sender = if self.is_external(Service::Sqs) {
+            receiver
+        } else {
+            &service
+        };
+
+        let queue = self.queue(sender, "sqs:ReceiveMessage", queue_arn).await?;
+        let changes = receipt_handles
+            .iter()
+            .map(|receipt_handle| VisibilityChange {
+                receipt_handle,
+                visibility_timeout: timeout.as_secs(),
+            });
+        let request = ChangeMessageVisibilityBatch {
+            queue_url: &queue.url,
+            entries: BatchEntry::numbered(changes),
+        };
+        first_failure(&queue.call(&request, Duration::ZERO).await?)
     }
 
     /// Returns the time for which a received message is hidden from other receivers.
@@ -241,12 +312,10 @@ impl Queue<'_> {
                 entries: BatchEntry::numbered(receipts),
             };
             let response = self.call(&request, Duration::ZERO).await?;
-            let Some(first) = response.failed.iter().flatten().next() else {
-                return Ok(());
-            };
-            let code = first.code.as_deref().unwrap_or_default();
-            let message = first.message.as_deref().unwrap_or_default();
-            last = Err(error_response::rejected(Service::Sqs, 200, code, message));
+            last = first_failure(&response);
+            if last.is_ok() {
+                break;
+            }
             let indices = response.failed_indices(left.len()).into_iter();
             left = indices
                 .filter_map(|index| left.get(index).copied())
@@ -254,6 +323,16 @@ impl Queue<'_> {
         }
         last
     }
+}
+
+/// Returns the error of the first entry of a batch that failed.
+fn first_failure(response: &BatchResponse) -> Result<(), ServiceError> {
+    let Some(first) = response.failed.iter().flatten().next() else {
+        return Ok(());
+    };
+    let code = first.code.as_deref().unwrap_or_default();
+    let message = first.message.as_deref().unwrap_or_default();
+    Err(error_response::rejected(Service::Sqs, 200, code, message))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! Evaluates a caller's permissions. An account's root user may do everything in the account. Users
-//! and role sessions may do what their policies allow. In another account, every caller also needs
-//! the permission of the resource's policy.
+//! Evaluates a caller's permissions. An account's root user may do everything in the account that
+//! a resource's policy does not deny. Users and role sessions may do what their policies allow. In
+//! another account, every caller also needs the permission of the resource's policy.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -24,6 +24,65 @@ static ALL: LazyLock<Policy> = LazyLock::new(|| {
     let all = r#"{"Statement":{"Effect":"Allow","Action":"*","Resource":"*"}}"#;
     Policy::parse_identity(all).expect("the text is a policy")
 });
+
+/// The actions that read, change or delete a resource's policy. The policy cannot deny them to the
+/// root user of its own account, who could otherwise lose the resource for good. AWS: "the root
+/// principal in a bucket owner's AWS account can perform the GetBucketPolicy, PutBucketPolicy, and
+/// DeleteBucketPolicy API actions, even if their bucket policy explicitly denies the root
+/// principal's access."
+///
+/// SQS and SNS change a policy as one attribute of many, so they make that exception themselves.
+const POLICY_ACTIONS: [(&str, &[&str]); 10] = [
+    ("dynamodb", RESOURCE_POLICY),
+    (
+        "ecr",
+        &[
+            "DeleteRepositoryPolicy",
+            "GetRepositoryPolicy",
+            "SetRepositoryPolicy",
+        ],
+    ),
+    (
+        "events",
+        &["DescribeEventBus", "PutPermission", "RemovePermission"],
+    ),
+    ("kinesis", RESOURCE_POLICY),
+    ("kms", &["GetKeyPolicy", "ListKeyPolicies", "PutKeyPolicy"]),
+    (
+        "lambda",
+        &[
+            "AddPermission",
+            "DeleteResourcePolicy",
+            "GetPolicy",
+            "GetResourcePolicy",
+            "PutResourcePolicy",
+            "RemovePermission",
+        ],
+    ),
+    (
+        "s3",
+        &["DeleteBucketPolicy", "GetBucketPolicy", "PutBucketPolicy"],
+    ),
+    ("secretsmanager", RESOURCE_POLICY),
+    (
+        "sns",
+        &["AddPermission", "GetTopicAttributes", "RemovePermission"],
+    ),
+    (
+        "sqs",
+        &[
+            "AddPermission",
+            "GetQueueAttributes",
+            "GetQueueUrl",
+            "RemovePermission",
+        ],
+    ),
+];
+const RESOURCE_POLICY: &[&str] = &[
+    "DeleteResourcePolicy",
+    "GetResourcePolicy",
+    "PutResourcePolicy",
+];
 
 const SECURE_TRANSPORT: &str = "aws:securetransport";
 
@@ -62,7 +121,7 @@ pub fn check(
         let text = format!("{action} is denied: the account of {resource} is suspended.");
         return Err(Error::new(ErrorCode::AccessDenied, text));
     }
-    if caller.is_root() && access.is_own {
+    if caller.is_root() && access.is_own && !may_restrict_root(access) {
         return Ok(());
     }
     if caller.identity == Identity::Anonymous {
@@ -113,6 +172,13 @@ pub fn check(
             }
         }
     })
+}
+
+/// Whether the resource's policy could deny a request of its own account's root user.
+fn may_restrict_root(access: &AccessRequest<'_>) -> bool {
+    let (service, name) = access.action.split_once(':').unwrap_or_default();
+    let is_exempt = |(of, names): &(&str, &[&str])| *of == service && names.contains(&name);
+    access.policy.is_some_and(Policy::has_deny) && !POLICY_ACTIONS.iter().any(is_exempt)
 }
 
 /// Whether a request is for a resource of another account, and that account is not active.
@@ -513,7 +579,7 @@ mod tests {
             source: None,
             issued_ms: Some(issued_ms),
             lacks_mfa: false,
-            root_key_id: None,
+            key: None,
         }
     }
 

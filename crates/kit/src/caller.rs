@@ -5,6 +5,7 @@ use std::sync::Arc;
 use hearth_core::iam::{IamEntity, SessionAttributes};
 use hearth_core::ids::AccountId;
 use hearth_core::policy::Policy;
+use serde::{Deserialize, Serialize};
 
 use crate::RequestSource;
 
@@ -22,8 +23,19 @@ pub struct Caller {
     /// Whether the credentials come from `GetSessionToken`. They cannot call IAM without MFA, and
     /// Hearth has no MFA devices.
     pub lacks_mfa: bool,
-    /// The id of the root key that signed the request, or from which its session comes.
-    pub root_key_id: Option<String>,
+    /// The key whose revocation ends the caller's access: the one that signed the request, or the
+    /// root key from which its session comes. As on AWS, a session outlives a user's key.
+    pub key: Option<LongTermKey>,
+}
+
+/// The id of an access key that is not part of temporary credentials.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LongTermKey {
+    /// The key of an account's root user.
+    Root(String),
+    /// A key of an IAM user.
+    User(String),
 }
 
 /// The caller's identity within the account.
@@ -99,7 +111,7 @@ impl Caller {
             source: None,
             issued_ms: None,
             lacks_mfa: false,
-            root_key_id: None,
+            key: None,
         }
     }
 
@@ -142,14 +154,11 @@ impl Caller {
         self.identity == Identity::Root
     }
 
-    /// Returns the attributes that a long-running operation stores, to resume as this caller.
-    pub fn session_attributes(&self) -> SessionAttributes {
-        match &self.identity {
-            Identity::Role { attributes, .. } => attributes.as_ref().clone(),
-            _ => SessionAttributes {
-                lacks_mfa: self.lacks_mfa,
-                ..SessionAttributes::default()
-            },
+    /// Returns the id of the root key that signed the request, or from which its session comes.
+    pub fn root_key_id(&self) -> Option<String> {
+        match &self.key {
+            Some(LongTermKey::Root(id)) => Some(id.clone()),
+            Some(LongTermKey::User(_)) | None => None,
         }
     }
 

@@ -3,10 +3,14 @@
 //! A service implements [`Consumer`], which returns an outcome for each message. A message without
 //! an outcome is retried when its lease expires. Code that decides about a message outside the
 //! loop reports its decision with a [`Reporter`], so that no message disappears without a reason.
+//!
+//! The loop's own task only leases, renews and settles. Each handler runs as a task of its message's
+//! account, so one account's work cannot make the leases of another expire.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -285,7 +289,7 @@ pub struct ConsumerOptions {
 
 /// The handler of one kind of messages.
 #[async_trait]
-pub trait Consumer: Sync {
+pub trait Consumer: Send + Sync {
     /// Returns the consumer's messages and limits.
     fn options(&self) -> ConsumerOptions;
 
@@ -304,7 +308,8 @@ pub trait Consumer: Sync {
 }
 
 /// Processes a consumer's messages. Every gateway runs this for its whole lifetime.
-pub async fn consume(cx: &Context, consumer: &dyn Consumer) {
+pub async fn consume(cx: &Context, consumer: impl Consumer + 'static) {
+    let consumer: &Arc<dyn Consumer> = &(Arc::new(consumer) as _);
     let groups = loop {
         match cx.platform.messages().groups().await {
             Ok(groups) => break groups,
@@ -316,7 +321,8 @@ pub async fn consume(cx: &Context, consumer: &dyn Consumer) {
 
 /// Processes the messages that are due now, and any that they cause. For tests on the in-memory
 /// platform.
-pub(crate) async fn consume_due(cx: &Context, consumer: &dyn Consumer) {
+pub(crate) async fn consume_due(cx: &Context, consumer: impl Consumer + 'static) {
+    let consumer: &Arc<dyn Consumer> = &(Arc::new(consumer) as _);
     let options = consumer.options();
     loop {
         let request = lease_request(options, 0, 1, BTreeSet::new());
@@ -332,14 +338,14 @@ pub(crate) async fn consume_due(cx: &Context, consumer: &dyn Consumer) {
     }
 }
 
-async fn back_off(cx: &Context, consumer: &dyn Consumer, error: &hearth_core::Error) {
+async fn back_off(cx: &Context, consumer: &Arc<dyn Consumer>, error: &hearth_core::Error) {
     let kind = consumer.options().kind;
     cx.reporter(kind, "").failure(LEASE_FAILED, error);
     cx.platform.wait(PAUSE).await;
 }
 
 /// Processes the messages in one Raft group of the message log.
-async fn consume_group(cx: &Context, consumer: &dyn Consumer, group: u32) {
+async fn consume_group(cx: &Context, consumer: &Arc<dyn Consumer>, group: u32) {
     let options = consumer.options();
     let mut attempts = FuturesUnordered::new();
     let mut busy: BTreeMap<Target, usize> = BTreeMap::new();
@@ -391,7 +397,11 @@ fn lease_request(
 }
 
 /// Leases the next messages. There may be none.
-async fn lease(cx: &Context, consumer: &dyn Consumer, request: LeaseRequest) -> Vec<QueueLease> {
+async fn lease(
+    cx: &Context,
+    consumer: &Arc<dyn Consumer>,
+    request: LeaseRequest,
+) -> Vec<QueueLease> {
     if request.count == 0 || consumer.is_paused(cx) {
         cx.platform.wait(SHORT_WAIT).await;
         return Vec::new();
@@ -406,13 +416,22 @@ async fn lease(cx: &Context, consumer: &dyn Consumer, request: LeaseRequest) -> 
 }
 
 /// Runs one attempt, and applies its outcome to the message. Returns the target.
-async fn attempt(cx: &Context, consumer: &dyn Consumer, leased: QueueLease) -> Target {
+async fn attempt(cx: &Context, consumer: &Arc<dyn Consumer>, leased: QueueLease) -> Target {
     let target = &leased.message.target;
     let cx = cx.in_account(&target.account);
     let reporter = cx.reporter(consumer.name(target), &target.key.name);
     let renewing = pin!(renew(reporter, consumer.options(), &leased));
-    let outcome = match select(consumer.handle(&cx, &leased), renewing).await {
-        Either::Left((outcome, _)) => outcome,
+    let handling = {
+        let (cx, consumer, leased) = (cx.clone(), Arc::clone(consumer), leased.clone());
+        async move { consumer.handle(&cx, &leased).await }
+    };
+    let outcome = match select(Box::pin(cx.run_task(handling)), renewing).await {
+        Either::Left((Ok(outcome), _)) => outcome,
+        Either::Left((Err(error), _)) => {
+            // The message is retried when its lease expires.
+            reporter.failure("retry", &error);
+            return target.clone();
+        }
         Either::Right(_) => {
             reporter.failure("retry", &"The lease expired before the attempt completed.");
             return target.clone();
@@ -500,7 +519,7 @@ mod tests {
             block_on(cx.platform.messages().append(message)).unwrap();
             memory.fail_call(call);
             for _ in 0..3 {
-                block_on(consume_due(&cx, &Dropping));
+                block_on(consume_due(&cx, Dropping));
                 memory.advance(20_000);
             }
             let counts = ["lease_failed", "settle_failed", "dropped"]

@@ -11,10 +11,11 @@ use hearth_core::store::{Document, DocumentQuery, Key, KeyPrefix, Page};
 use serde_json::{Map, Value};
 use time::OffsetDateTime;
 
+use crate::admission::json_bytes;
 use crate::documents::{DocumentType, StoredDocument, TransactionBuilder};
 use crate::{
     ArnScope, CallError, Caller, Error, Permissions, Platform, ServiceCall, WatchedDocument,
-    journal,
+    WorkKind, journal,
 };
 
 /// The maximum number of attempts to commit a transaction before the request is rejected. An
@@ -36,6 +37,8 @@ pub struct RequestInfo {
     pub on_behalf_of: Option<String>,
     /// The number of workflows on this thread's stack that wait for the request.
     pub nesting: u8,
+    /// How the calls that are made for this request are admitted.
+    pub work: WorkKind,
 }
 
 /// The context that a handler gets with each request: the caller, its permissions, and access to
@@ -110,6 +113,7 @@ impl Context {
         input: Value,
     ) -> Result<Map<String, Value>, CallError> {
         self.check_identity()?;
+        let admission = self.admit(json_bytes(&input)).await?;
         let input = match input {
             Value::Object(members) => members,
             _ => Map::new(),
@@ -119,7 +123,7 @@ impl Context {
             operation,
             input,
         };
-        self.platform.call(self, call).await
+        self.platform.call(self, &admission, call).await
     }
 
     /// Returns the region and the account of the request.
@@ -163,6 +167,23 @@ impl Context {
         let work = Box::new(move || drop(sender.send(work())));
         self.platform.compute(self.account(), work).await;
         let failed = |error| Error::internal_failure("A computation failed.").with_source(error);
+        result.await.map_err(failed)
+    }
+
+    /// Returns the output of a future that runs as a task of this account. However long it holds its
+    /// thread, the caller's task and the work of other accounts continue.
+    ///
+    /// # Errors
+    /// The future panicked, or the node is shutting down.
+    pub async fn run_task<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, Error> {
+        let (sender, result) = futures::channel::oneshot::channel();
+        // Harmless: sending fails only if the caller no longer waits.
+        let work = Box::pin(async move { drop(sender.send(work.await)) });
+        self.platform.run_task(self.account(), work).await;
+        let failed = |error| Error::internal_failure("A task failed.").with_source(error);
         result.await.map_err(failed)
     }
 

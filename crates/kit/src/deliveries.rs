@@ -21,7 +21,7 @@ pub use crate::consumer::DeliveryOutcome;
 use crate::consumer::{Consumer, ConsumerOptions, consume};
 use crate::context::unavailable;
 use crate::messages::{MessagePhase, OutgoingMessage, QueueLease, Target};
-use crate::{Context, Error};
+use crate::{Context, Error, WorkKind};
 
 /// How long a leased delivery is hidden from other gateways.
 const LEASE: Duration = Duration::from_mins(1);
@@ -98,7 +98,7 @@ impl Context {
         // Drop the caller's identity, so that the first attempt has no more permissions than the
         // retries.
         let anonymous = self.in_account(self.account());
-        let outcome = attempt_with_timeout(&anonymous, deliver, &attempt).await;
+        let outcome = run_attempt(&anonymous, deliver, &attempt, false).await;
         let reporter = self.reporter(delivery.service, &attempt.to);
         // A rejected delivery is reported when a gateway leases it from the log.
         let is_rejected = matches!(outcome, DeliveryOutcome::Failed { .. });
@@ -203,12 +203,21 @@ impl Context {
     }
 }
 
-/// Runs an attempt with a timeout.
-async fn attempt_with_timeout(
+/// Runs an attempt with a timeout, or postpones it if it is not admitted. `has_waited` says whether
+/// the delivery comes from the message log.
+async fn run_attempt(
     cx: &Context,
     deliver: DeliverFn,
     attempt: &DeliveryAttempt,
+    has_waited: bool,
 ) -> DeliveryOutcome {
+    let bytes = attempt.payload.len();
+    let _admission = match cx.platform.admit_attempt(cx.account(), bytes, has_waited) {
+        Ok(admission) => admission,
+        Err(after) => return DeliveryOutcome::Again { after },
+    };
+
+    let cx = &cx.for_work(WorkKind::Request);
     match select(deliver(cx, attempt), pin!(cx.platform.wait(ATTEMPT_MAX))).await {
         Either::Left((outcome, _)) => outcome,
         Either::Right(_) => DeliveryOutcome::Retry {
@@ -223,12 +232,14 @@ async fn attempt_with_timeout(
 
 /// Processes the deliveries in the message log. Every gateway runs this for its whole lifetime.
 /// `find` returns a service's delivery handler.
-pub async fn work(cx: &Context, find: impl Fn(&str) -> Option<DeliverFn> + Sync) {
-    consume(cx, &DeliveryConsumer(&find)).await;
+pub async fn work(cx: &Context, find: impl Fn(&str) -> Option<DeliverFn> + Send + Sync + 'static) {
+    consume(cx, DeliveryConsumer(Box::new(find))).await;
 }
 
 /// The consumer of deliveries. Its function returns a service's delivery handler.
-pub(crate) struct DeliveryConsumer<'a>(pub(crate) &'a (dyn Fn(&str) -> Option<DeliverFn> + Sync));
+pub(crate) struct DeliveryConsumer(pub(crate) Box<FindDeliverFn>);
+
+type FindDeliverFn = dyn Fn(&str) -> Option<DeliverFn> + Send + Sync;
 
 /// Returns the sending service and the receiver of a delivery.
 fn service_and_receiver(target: &Target) -> (&str, &str) {
@@ -237,7 +248,7 @@ fn service_and_receiver(target: &Target) -> (&str, &str) {
 }
 
 #[async_trait]
-impl Consumer for DeliveryConsumer<'_> {
+impl Consumer for DeliveryConsumer {
     fn options(&self) -> ConsumerOptions {
         ConsumerOptions {
             kind: DELIVERIES,
@@ -284,7 +295,7 @@ impl Consumer for DeliveryConsumer<'_> {
         };
         let mut cx = cx.clone();
         cx.request.trace_id = retained.trace;
-        attempt_with_timeout(&cx, deliver, &attempt).await
+        run_attempt(&cx, deliver, &attempt, true).await
     }
 }
 
@@ -350,8 +361,11 @@ mod tests {
         DeliveryOutcome::Failed { reason }
     }
 
-    async fn run_due_deliveries(cx: &Context, find: impl Fn(&str) -> Option<DeliverFn> + Sync) {
-        consume_due(cx, &DeliveryConsumer(&find)).await;
+    async fn run_due_deliveries(
+        cx: &Context,
+        find: impl Fn(&str) -> Option<DeliverFn> + Send + Sync + 'static,
+    ) {
+        consume_due(cx, DeliveryConsumer(Box::new(find))).await;
     }
 
     #[test]
@@ -469,7 +483,7 @@ mod tests {
                 DeliveryOutcome::Done
             })
         };
-        run(run_due_deliveries(&memory.context(&account), |_| {
+        run(run_due_deliveries(&memory.context(&account), move |_| {
             Some(trace)
         }));
         assert_eq!(memory.redrive(), [""; 0], "it is done");

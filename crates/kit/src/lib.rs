@@ -6,6 +6,7 @@
 //!   tests call it in the same way.
 //! - [`Context`]: the caller of one request, and the platform: documents, functions, time and
 //!   random numbers.
+//! - [`Admission`]: the entrance that each call passes, from a client or from a service.
 //! - [`DocumentType`], [`StoredDocument`], [`TransactionBuilder`]: typed documents in the
 //!   replicated store, read and changed by transactions (`hearth_core::store`).
 //! - [`Context::update`], [`Context::list`]: one changed document, one page of a list.
@@ -22,6 +23,7 @@
 //! - [`timers`]: delayed messages that are rebuilt from their documents.
 //! - [`durable`]: executions with a journal, and their jobs.
 //! - [`messages`]: the message log, for services that store messages themselves.
+//! - [`Context::compute`], [`Context::reservation`]: CPU time and memory in an account's share.
 //! - [`Context::count`]: CloudWatch metrics.
 //! - [`HttpFrontend`]: URLs that a service serves itself, such as those of APIs.
 //! - [`WebSocketUpgrade`], [`Socket`]: WebSockets at such URLs. [`StreamedInvocation`]: streamed
@@ -32,6 +34,7 @@
 //!
 //! A service never reads a clock, draws a random number or opens a connection by itself.
 
+mod admission;
 pub mod authority;
 mod authorization;
 mod caller;
@@ -61,12 +64,14 @@ mod platform;
 mod principals;
 mod raw_input;
 pub mod requests;
+mod reservation;
 pub mod schedule;
 mod secret_members;
 mod service;
 mod socket;
 mod source;
 mod steps;
+mod stored_caller;
 mod tagged;
 mod tags;
 mod target;
@@ -77,10 +82,11 @@ pub mod timers;
 mod usage;
 pub mod uuid;
 
+pub use admission::{Admission, WorkKind};
 pub use authorization::{
     AuthorizeFn, AuthorizeFuture, ReadResourceTagsFn, ResourceArnsFn, TagsFuture,
 };
-pub use caller::{Caller, Identity, SessionPolicies};
+pub use caller::{Caller, Identity, LongTermKey, SessionPolicies};
 pub use components::NodeComponents;
 pub use conditions::{ConditionKeys, Tags};
 pub use context::{Context, RequestInfo, timestamp, too_many_writers, unavailable};
@@ -96,14 +102,16 @@ pub use locks::{KeyedGuard, KeyedLocks};
 pub use memory::{InMemoryPlatform, run};
 pub use mirror::{Mirror, Update, VersionMarker, WatchedDocument, WatchedKind};
 pub use permissions::{AccessQuery, PermissionEvaluator, Permissions};
-pub use platform::{Invocation, InvocationOutput, Platform, ServiceCall};
+pub use platform::{Invocation, InvocationOutput, Platform, ResponsePrefix, ServiceCall};
 pub use raw_input::InputWithMembers;
+pub use reservation::{MemoryShare, Reservation};
 pub use service::{
     ArnScope, BackgroundTaskFn, BackgroundTaskFuture, BodyLimit, EventStreamBody, HandlerFuture,
     HandlerResult, PeriodicTaskFn, PeriodicTaskFuture, Service, StreamHandlerFuture, ValidateFn,
 };
 pub use socket::{Message, Socket, SocketSessionFuture, WebSocketUpgrade};
 pub use source::RequestSource;
+pub use stored_caller::StoredCaller;
 pub use tagged::{TagCalls, TagCallsFn, TaggedFuture, TaggedResource};
 pub use tags::{TagChange, TagError, TagHandler, TagRequest, TagRules};
 pub use target::{Target, TargetKind, TargetMessage};

@@ -30,9 +30,9 @@ use crate::durable::EncryptedBlob;
 use crate::memory_log::InMemoryMessageLog;
 use crate::messages::Messages;
 use crate::{
-    CallError, Caller, Context, Counters, Directory, InputMembers, Invocation, InvocationOutput,
-    Mirror, NewDocument, NodeComponents, Permissions, Platform, RequestInfo, Service, ServiceCall,
-    Signer, Tags, TransactionBuilder, WatchedKind,
+    Admission, CallError, Caller, Context, Counters, Directory, InputMembers, Invocation,
+    InvocationOutput, Mirror, NewDocument, NodeComponents, Permissions, Platform, RequestInfo,
+    Service, ServiceCall, Signer, Tags, TransactionBuilder, WatchedKind,
 };
 
 /// A fake function in a test: maps a payload to a response.
@@ -205,11 +205,15 @@ impl InMemoryPlatform {
 
     /// Runs the deliveries that are due now, and any that they cause.
     pub async fn run_deliveries(self: &Arc<Self>, account: &AccountId) {
-        let find = |name: &str| {
-            let service = self.services.iter().find(|one| one.model.client == name);
+        let platform = Arc::clone(self);
+        let find = move |name: &str| {
+            let service = platform
+                .services
+                .iter()
+                .find(|one| one.model.client == name);
             service.and_then(Service::deliver)
         };
-        consume_due(&self.context(account), &DeliveryConsumer(&find)).await;
+        consume_due(&self.context(account), DeliveryConsumer(Box::new(find))).await;
     }
 
     /// Adds a function to the account.
@@ -312,6 +316,23 @@ impl Platform for InMemoryPlatform {
         Ok(None)
     }
 
+    async fn admit(&self, _: &Context, _: usize) -> std::result::Result<Admission, crate::Error> {
+        Ok(Admission::grant())
+    }
+
+    fn admit_attempt(
+        &self,
+        _: &AccountId,
+        _: usize,
+        _: bool,
+    ) -> std::result::Result<Admission, Duration> {
+        Ok(Admission::grant())
+    }
+
+    fn check_credentials(&self, _: &Caller) -> std::result::Result<(), crate::Error> {
+        Ok(())
+    }
+
     async fn invoke(&self, invocation: Invocation<'_>, payload: Bytes) -> Result<InvocationOutput> {
         self.begin_call()?;
         let function_arn = invocation.function_arn;
@@ -330,6 +351,7 @@ impl Platform for InMemoryPlatform {
     async fn call(
         &self,
         cx: &Context,
+        admission: &Admission,
         call: ServiceCall<'_>,
     ) -> std::result::Result<Map<String, Value>, CallError> {
         self.begin_service_call()?;
@@ -349,7 +371,7 @@ impl Platform for InMemoryPlatform {
             Some(operation) => InputMembers::from_internal_call(operation, call.input),
             None => InputMembers::from(call.input),
         };
-        let response = service.call(cx, call.operation, members);
+        let response = service.call(cx, admission, call.operation, members);
         Ok(response.await?.members()?)
     }
 
@@ -394,7 +416,7 @@ impl Platform for InMemoryPlatform {
     /// Web requests go to the test's fake external server, under the service name `web`.
     async fn fetch(
         &self,
-        _account: &AccountId,
+        _: &Context,
         request: Request<Bytes>,
     ) -> std::result::Result<Response<Bytes>, CallError> {
         self.call_external("web", request)
@@ -408,6 +430,7 @@ impl Platform for InMemoryPlatform {
     /// `gateway`.
     async fn relay(
         &self,
+        _: &Context,
         _: &str,
         request: Request<Bytes>,
     ) -> std::result::Result<Response<Bytes>, CallError> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use hearth_aws_protocol::model::{Model, Operation};
 use hearth_core::Arn;
 use hearth_core::error::Result;
@@ -19,7 +20,8 @@ use crate::cloudformation::ResourceTypes;
 use crate::durable::EncryptedBlob;
 use crate::messages::Messages;
 use crate::{
-    CallError, Caller, Context, Error, Mirror, NodeComponents, Permissions, Service, Signer, Tags,
+    Admission, CallError, Caller, Context, Error, MemoryShare, Mirror, NodeComponents, Permissions,
+    Service, Signer, Tags,
 };
 
 /// A cluster as services see it. Gateways implement this trait on the real cluster, and
@@ -44,6 +46,18 @@ pub trait Platform: Debug + Send + Sync {
         work();
     }
 
+    /// Runs a future apart from the caller's task, until it completes or the returned future is
+    /// dropped. The accounts take turns for the threads that poll such futures.
+    async fn run_task(&self, _account: &AccountId, work: BoxFuture<'static, ()>) {
+        work.await;
+    }
+
+    /// Returns an empty amount in an account's share of this node's memory. `None` if the platform
+    /// has no budget.
+    fn memory_share(&self, _account: &AccountId) -> Option<Box<dyn MemoryShare>> {
+        None
+    }
+
     /// Returns the watched documents, as last received by this node.
     fn mirror(&self) -> &Mirror;
 
@@ -57,6 +71,21 @@ pub trait Platform: Debug + Send + Sync {
 
     /// Returns the message log.
     fn messages(&self) -> &dyn Messages;
+
+    /// Admits a call with `bytes` of input, as the context's [`crate::WorkKind`] says.
+    async fn admit(&self, cx: &Context, bytes: usize) -> std::result::Result<Admission, Error>;
+
+    /// Admits an attempt of a delivery with `bytes` of payload, or returns the time by which to
+    /// postpone it. `has_waited` says whether it comes from the message log.
+    fn admit_attempt(
+        &self,
+        account: &AccountId,
+        bytes: usize,
+        has_waited: bool,
+    ) -> std::result::Result<Admission, Duration>;
+
+    /// Checks that a caller's key is not revoked, and that its user or role still exists.
+    fn check_credentials(&self, caller: &Caller) -> std::result::Result<(), Error>;
 
     /// Returns the permissions of a caller.
     fn permissions(&self, caller: &Caller) -> Permissions;
@@ -96,6 +125,7 @@ pub trait Platform: Debug + Send + Sync {
     async fn call(
         &self,
         cx: &Context,
+        admission: &Admission,
         call: ServiceCall<'_>,
     ) -> std::result::Result<Map<String, Value>, CallError>;
 
@@ -129,7 +159,7 @@ pub trait Platform: Debug + Send + Sync {
     /// operator decides which hosts may be reached. Redirects are not followed.
     async fn fetch(
         &self,
-        account: &AccountId,
+        cx: &Context,
         request: Request<Bytes>,
     ) -> std::result::Result<Response<Bytes>, CallError>;
 
@@ -139,6 +169,7 @@ pub trait Platform: Debug + Send + Sync {
     /// Forwards a client's request to another gateway, which authenticates the client again.
     async fn relay(
         &self,
+        cx: &Context,
         gateway: &str,
         request: Request<Bytes>,
     ) -> std::result::Result<Response<Bytes>, CallError>;
@@ -181,6 +212,11 @@ pub trait Platform: Debug + Send + Sync {
     /// Fills a buffer with random bytes that are suitable for secrets.
     fn fill_random(&self, buffer: &mut [u8]);
 }
+
+/// An extension of a request for [`Platform::fetch`], [`Platform::relay`] or [`Platform::send`]: the
+/// response's body is cut off after this many bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct ResponsePrefix(pub usize);
 
 /// A call from one service to another one.
 #[derive(Clone, Debug)]

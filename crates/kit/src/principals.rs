@@ -1,6 +1,7 @@
 //! The identities with which a service calls other services. There are four:
 //!
-//! - The caller of the request, directly or [through the service](Context::via).
+//! - The caller of the request: directly, [through the service](Context::via), or
+//!   [after the request](Context::resume_as).
 //! - A [role](Context::assume_role) that a caller has passed to the service.
 //! - The [service principal](Context::of_service), which resource policies must allow.
 //! - A [service-linked identity](Context::service_linked), for resources that the service manages.
@@ -9,7 +10,7 @@
 //! [anonymous](Context::in_account) context. It can read the account's documents, and call nothing.
 
 use hearth_aws_protocol::shape::{Shape, ShapeKind};
-use hearth_core::iam::{IamEntity, SessionAttributes, role_key_from_arn};
+use hearth_core::iam::{IamEntity, role_key_from_arn};
 use hearth_core::ids::AccountId;
 use hearth_core::policy::is_like;
 use serde_json::{Map, Value};
@@ -20,7 +21,7 @@ use crate::{
 };
 
 impl Context {
-    fn with_identity(&self, caller: Caller, permissions: Permissions) -> Self {
+    pub(crate) fn with_identity(&self, caller: Caller, permissions: Permissions) -> Self {
         Self {
             caller,
             permissions,
@@ -72,38 +73,10 @@ impl Context {
         Ok(session)
     }
 
-    /// Restores the context of the caller who started a long-running operation, after the request
-    /// has completed. `arn` is that of a user or role of this account, or `None` for the account's
-    /// root. `session` has the attributes of the caller's session. If the user or role has been deleted
-    /// since, the context has no permissions.
-    #[must_use]
-    pub fn resume_as(&self, arn: Option<&str>, session: &SessionAttributes) -> Self {
-        let found = match arn {
-            Some(arn) => self
-                .platform
-                .identity(self.account(), arn)
-                .map(|(caller, _)| caller),
-            None => Some(Caller::root(self.account().clone())),
-        };
-        let Some(mut caller) = found else {
-            return self.in_account(self.account());
-        };
-        caller.lacks_mfa = session.lacks_mfa;
-        if let Identity::Role { attributes, .. } = &mut caller.identity {
-            *attributes = session.clone().into();
-        }
-        if caller.lacks_mfa || matches!(caller.identity, Identity::Role { .. }) {
-            // Mark the credentials as temporary. Their real issue time was not stored, so 0 stands
-            // in for it.
-            caller.issued_ms = Some(0);
-        }
-        let permissions = self.platform.permissions(&caller);
-        self.with_identity(caller, permissions)
-    }
-
     /// Returns a context that may run `actions` on the account's resources that match `resource`, and
     /// nothing else. Both may have wildcards. It corresponds to a service-linked role of AWS, and is
     /// for resources that the service manages or whose use was authorized when they were configured.
+    /// Its calls do not count against the account's rate.
     #[must_use]
     pub fn service_linked(
         &self,
@@ -114,7 +87,7 @@ impl Context {
         let resource = resource.to_owned();
         let caller = Caller::service(self.account(), service, &resource);
         let permissions = Permissions::from_evaluator(ServiceLinked { actions, resource });
-        self.with_identity(caller, permissions)
+        self.within_call().with_identity(caller, permissions)
     }
 
     /// Returns the context in which a service, such as `secretsmanager`, makes requests for the caller

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{FutureExt as _, Stream};
+use futures::{FutureExt as _, Stream, StreamExt as _};
 use hearth_aws_protocol::codes;
 use hearth_aws_protocol::model::{Input, Model, Operation, Output, Protocol};
 use hearth_aws_protocol::wire::{InputMembers, Route, SerializedOutput};
@@ -17,7 +17,9 @@ use crate::cloudformation::Provider;
 use crate::deliveries::DeliverFn;
 use crate::tagged::TagRegistry;
 use crate::timers::{self, RebuildFn, TimerSource};
-use crate::{Context, Error, HttpFrontend, NodeComponents, WatchedDocument, WatchedKind};
+use crate::{
+    Admission, Context, Error, HttpFrontend, NodeComponents, WatchedDocument, WatchedKind,
+};
 
 /// The future of an operation's handler.
 pub type HandlerFuture<'a> =
@@ -553,6 +555,7 @@ impl Service {
     pub async fn call(
         &self,
         cx: &Context,
+        _admission: &Admission,
         operation: &str,
         members: InputMembers,
     ) -> Result<SerializedOutput, Error> {
@@ -568,7 +571,7 @@ impl Service {
             return Err(Error::new(codes::NOT_IMPLEMENTED, text));
         };
         self.validate(operation, &members)?;
-        run(cx, members).await
+        run(&cx.within_call(), members).await
     }
 
     /// Validates an input against its constraints. An input that passes has all required members.
@@ -587,10 +590,11 @@ impl Service {
     }
 
     /// Does the same as [`Self::call`] for an operation with a streamed response. Returns `None` if
-    /// the response is not streamed.
+    /// the response is not streamed. The stream ends when its caller is revoked or suspended.
     pub async fn stream(
         &self,
         cx: &Context,
+        _admission: &Admission,
         operation: &'static Operation,
         members: &InputMembers,
     ) -> Option<Result<EventStreamBody, Error>> {
@@ -598,6 +602,8 @@ impl Service {
         if let Err(error) = self.validate(operation, members) {
             return Some(Err(error));
         }
-        Some(open(cx, members.clone()).await)
+        let (events, cx) = (open(cx, members.clone()).await, cx.clone());
+        let interruption = async move { cx.interruption().await };
+        Some(events.map(|events| events.take_until(interruption).boxed()))
     }
 }

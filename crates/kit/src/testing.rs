@@ -6,7 +6,9 @@ use std::sync::Arc;
 use hearth_aws_protocol::model::Model;
 use serde_json::{Map, Value, json};
 
-use crate::{Context, Error, ErrorCode, InMemoryPlatform, SerializedOutput, Service, run};
+use crate::{
+    Admission, Context, Error, ErrorCode, InMemoryPlatform, SerializedOutput, Service, run,
+};
 
 /// The members of a response, or the code and the message of an error.
 pub type CallResult = Result<Value, (ErrorCode, String)>;
@@ -22,7 +24,7 @@ pub fn call(service: &Service, cx: &Context, operation: &str, input: Value) -> C
     let Value::Object(members) = input else {
         panic!("the input of {operation} is not an object");
     };
-    let response = run(service.call(cx, operation, members.into()));
+    let response = run(service.call(cx, &Admission::grant(), operation, members.into()));
     let response = response.map_err(|error| (error.code(), error.message().to_owned()))?;
     Ok(response.members().expect("an output is an object").into())
 }

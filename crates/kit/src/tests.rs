@@ -118,7 +118,7 @@ fn a_handler_is_called_by_the_name_of_its_operation() {
     let cx = memory.context(&"123456789012".parse().unwrap());
     let call = |operation: &str, input: Value| {
         let members = input.as_object().unwrap().clone().into();
-        let response = run(service.call(&cx, operation, members));
+        let response = run(service.call(&cx, &crate::Admission::grant(), operation, members));
         response
             .map(|response| response.json)
             .map_err(|error| error.code())

@@ -24,7 +24,6 @@ pub mod net;
 pub mod node_env;
 pub mod own_ports;
 pub mod random;
-pub mod share;
 pub mod shutdown;
 pub mod slots;
 mod stderr;

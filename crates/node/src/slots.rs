@@ -1,4 +1,4 @@
-//! A limit on concurrent work that accounts share (docs/operate/resources.md#slots).
+//! A limit on concurrent work that accounts share (docs/operate/resources.md#how-shares-work).
 //!
 //! A free slot goes to the waiting account that holds the fewest, and equal accounts take turns.
 //! Running work is never interrupted, so an account must also leave some slots free.
@@ -6,10 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use hearth_core::share::Share;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
-
-use crate::share::share_of;
 
 /// An account may always hold this many slots if they are free, so that tiny pools are fully used.
 const SHARE_MIN: u64 = 2;
@@ -40,7 +39,7 @@ impl State {
     /// Grants free slots until no waiting account may take one.
     fn grant(&mut self) {
         while let Some(left) = self.free.checked_sub(1) {
-            let share = share_of(left as u64).max(SHARE_MIN);
+            let share = Share::FOUR_FIFTHS.limit(left as u64).max(SHARE_MIN);
             let accounts = self.accounts.values_mut();
             let eligible =
                 accounts.filter(|one| !one.waiting.is_empty() && (one.held as u64) < share);

@@ -9,14 +9,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
 use hearth_core::ids::AccountId;
+use hearth_core::share::Share;
 
 use crate::sharded::ShardedMap;
 
-/// An account may use this many times as much of a shared budget as remains free. So one account
-/// can use 94% of it, and it gets nothing more while other accounts use the rest.
-const ACCOUNT_FACTOR: usize = 16;
-/// The same factor for the requests of an address that have no account yet: four fifths at most.
-const ADDRESS_FACTOR: usize = 4;
+/// An account's share of a budget.
+const ACCOUNT_SHARE: Share = Share::NEARLY_ALL;
+/// The share of the requests of an address that have no account yet.
+const ADDRESS_SHARE: Share = Share::FOUR_FIFTHS;
 /// The number of accounts or addresses from which the counters of idle ones are removed.
 const COUNTERS_MAX: usize = 10_000;
 
@@ -62,7 +62,7 @@ impl AddressCharge {
     fn add(&self, amount: usize, whole: &Budget) -> bool {
         let before = self.counter.fetch_add(amount, Relaxed);
         self.amount.fetch_add(amount, Relaxed);
-        before.saturating_add(amount) / ADDRESS_FACTOR <= whole.available()
+        whole.allows(ADDRESS_SHARE, before.saturating_add(amount))
     }
 
     /// Releases up to `amount`.
@@ -198,7 +198,7 @@ impl Budget {
         let used = before.saturating_add(amount);
         match &self.limit {
             Limit::Fixed(limit) => used <= *limit,
-            Limit::Fair(whole) => whole.add(amount) && used <= whole.available(),
+            Limit::Fair(whole) => whole.add(amount) && whole.allows(Share::HALF, used),
             Limit::Request {
                 parent,
                 shares,
@@ -228,14 +228,20 @@ impl Budget {
         }
     }
 
+    /// Whether a holder with this share may have `held`, which this budget already counts.
+    fn allows(&self, share: Share, held: usize) -> bool {
+        share.required_free(held as u64) <= self.available() as u64
+    }
+
     /// Returns the free amount.
     fn available(&self) -> usize {
         let used = self.used.load(Relaxed);
         match &self.limit {
             Limit::Fixed(limit) => limit.saturating_sub(used),
-            // Halve the difference, because each unit that the partition takes both raises its own
-            // use and lowers what is free in the shared budget.
-            Limit::Fair(whole) => whole.available().saturating_sub(used) / 2,
+            Limit::Fair(whole) => {
+                let headroom = Share::HALF.headroom(used as u64, whole.available() as u64);
+                usize::try_from(headroom).unwrap_or(usize::MAX)
+            }
             Limit::Request { parent, .. } => parent.available(),
         }
     }
@@ -312,7 +318,7 @@ impl BudgetShare {
             return true;
         };
         let used = counter.fetch_add(amount, Relaxed).saturating_add(amount);
-        if !may_exceed && used / ACCOUNT_FACTOR > whole.available() {
+        if !may_exceed && !whole.allows(ACCOUNT_SHARE, used) {
             counter.fetch_sub(amount, Relaxed);
             return false;
         }

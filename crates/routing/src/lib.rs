@@ -43,11 +43,11 @@ pub use drain::DrainHandle;
 pub use functions::FunctionContext;
 pub use invoke::queue::counts::SandboxCounts;
 pub use invoke::{
-    InvocationOrigin, InvokeCall, InvokeError, InvokeOutcome, Invoker, VersionTelemetry, parts,
-    payload_or_empty_object,
+    InvocationOrigin, InvokeCall, InvokeError, InvokeOutcome, Invoker, VersionTelemetry, WaitGuard,
+    WaitPolicy, WaitTracker, parts, payload_or_empty_object,
 };
 pub use messages::MessageLog;
 pub use metrics::Metrics;
-pub use request_rates::RequestRates;
+pub use request_rates::{BackgroundCall, RequestRates};
 pub use routing::{Routing, RoutingConfig};
 pub use throttles::GatewayLimit;

@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hearth_core::ids::{AccountId, MonotonicMs};
 use hearth_routing::client_address;
@@ -128,7 +129,11 @@ struct Entries {
 #[derive(Debug)]
 pub(super) struct ConnectionTable {
     max: usize,
+    /// An eviction locks each connection while it holds this lock. A connection therefore takes it
+    /// only when it is dropped, or the two could deadlock.
     entries: Mutex<Entries>,
+    /// The number of entries, for connections to read without that lock.
+    count: AtomicUsize,
     evictions: Counter,
 }
 
@@ -137,6 +142,7 @@ impl ConnectionTable {
         Arc::new(Self {
             max,
             entries: Mutex::default(),
+            count: AtomicUsize::new(0),
             evictions,
         })
     }
@@ -168,6 +174,7 @@ impl ConnectionTable {
         let id = entries.next_id;
         entries.next_id += 1;
         entries.open.insert(id, Arc::clone(&entry));
+        self.count.store(entries.open.len(), Ordering::Relaxed);
         Arc::new(ConnectionSlot {
             id,
             entry,
@@ -212,13 +219,16 @@ impl ConnectionSlot {
 
     /// Whether over nine tenths of the gateway's connections are in use.
     pub(super) fn is_table_nearly_full(&self) -> bool {
-        self.table.entries.lock().open.len() * 10 > self.table.max * 9
+        self.table.count.load(Ordering::Relaxed) * 10 > self.table.max * 9
     }
 }
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.table.entries.lock().open.remove(&self.id);
+        let mut entries = self.table.entries.lock();
+        entries.open.remove(&self.id);
+        let count = entries.open.len();
+        self.table.count.store(count, Ordering::Relaxed);
     }
 }
 
@@ -336,5 +346,20 @@ mod tests {
         let _last = open();
         let evicted = [blue, first, second].map(|slot| slot.evicted().is_cancelled());
         assert_eq!(evicted, [false, true, false]);
+    }
+
+    #[test]
+    fn a_connection_reads_how_full_the_table_is_during_an_eviction() {
+        let (table, memory) = (ConnectionTable::new(2, Counter::default()), Budget::new(1));
+        let exchanges = ExchangeTracker::new(NodeEnv::system().clock, &memory, &memory);
+        let open = || table.open(IpAddr::from([10, 0, 0, 1]), &exchanges);
+        let (first, second) = (open(), open());
+
+        let eviction = table.entries.lock();
+        assert!(first.is_table_nearly_full());
+        drop(eviction);
+
+        drop(second);
+        assert!(!first.is_table_nearly_full());
     }
 }

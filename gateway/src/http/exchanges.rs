@@ -215,8 +215,8 @@ impl ExchangeTracker {
         let pause = (shortest / CHECKS).max(SHORTEST_PAUSE);
         loop {
             tokio::time::sleep(pause).await;
-            let now = self.now();
-            let overdue = self.table.lock().overdue(now, limits());
+            let (now, limits) = (self.now(), limits());
+            let overdue = self.table.lock().overdue(now, limits);
             if let Some(overdue) = overdue {
                 return overdue;
             }

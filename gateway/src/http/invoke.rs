@@ -10,7 +10,7 @@ use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::model::{Input, Model, Operation};
 use hearth_aws_protocol::wire::Route;
 use hearth_core::name::{FunctionName, FunctionRef, NameScope};
-use hearth_kit::{Caller, RequestInfo};
+use hearth_kit::{Admission, Caller, RequestInfo};
 use hearth_lambda::invoke::{Invocation, Trace, accept, prepare};
 use hearth_lambda::{InvocationRequest, MODEL, durable};
 use hearth_routing::{FunctionKey, InvokeOutcome};
@@ -63,11 +63,8 @@ impl VerifiedInvocation<'_> {
         members.into_input()
     }
 
-    /// Checks that a user or the session of a role may invoke the function.
+    /// Checks that the caller may invoke the function.
     pub(super) async fn authorize(&self, app: &Arc<App>) -> Result<(), ApiError> {
-        if self.caller.is_root() {
-            return Ok(());
-        }
         let (cache, catalog) = (&app.admission.authorizations, &app.functions.catalog);
         let key = self.cache_key(app);
         if key.is_some_and(|key| cache.allows(key, |function| catalog.find(function))) {
@@ -140,6 +137,7 @@ pub(super) fn is_direct(model: &Model, operation: &Operation) -> bool {
 /// Runs an operation for which [`is_direct`] holds.
 pub(super) async fn dispatch(
     app: &Arc<App>,
+    _admission: &Admission,
     call: &VerifiedInvocation<'_>,
 ) -> Result<Response<ResponseBody>, ApiError> {
     if call.route.operation.name == "Invoke" {

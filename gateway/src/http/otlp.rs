@@ -37,9 +37,8 @@ pub(super) async fn handle(
     })
     .await;
     let must_close = read.as_ref().is_err_and(|rejection| rejection.must_close);
-    let result = read
-        .map_err(|rejection| rejection.error)
-        .and_then(|(signer, body)| {
+    let result = read.map_err(|rejection| rejection.error).and_then(
+        |signed::AdmittedRequest { signer, body, .. }| {
             audit.set_caller(&signer.caller);
             let content_type = parts.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
             let encoding = content_type
@@ -57,7 +56,8 @@ pub(super) async fn handle(
                 HeaderValue::from_static(encoding.content_type()),
             );
             Ok(response)
-        });
+        },
+    );
     let response =
         result.unwrap_or_else(|error| service.model.rejection(&parts, &error, request_id));
     HandledResponse {

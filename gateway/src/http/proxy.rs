@@ -190,7 +190,9 @@ pub(super) async fn handle(
     } else {
         let limit = || Ok(BodyLimit::new(JSON_MAX_BYTES));
         match signed::read(app, name, client, &parts, &mut body, limit).await {
-            Ok((signer, sent)) => {
+            Ok(signed::AdmittedRequest {
+                signer, body: sent, ..
+            }) => {
                 audit.set_caller(&signer.caller);
                 begin_json_call(audit, &signer, &parts, &sent);
                 let mut cx = platform::context(app, &signer.caller, RequestInfo::default());
@@ -251,7 +253,9 @@ async fn serve_s3_control(
     audit: &mut AuditRecord,
 ) -> Result<Response<Body>, SignedRequestRejection> {
     let limit = || Ok(BodyLimit::new(CONTROL_MAX_BYTES));
-    let (signer, sent) = signed::read(app, "s3", client, parts, body, limit).await?;
+    let signed::AdmittedRequest {
+        signer, body: sent, ..
+    } = signed::read(app, "s3", client, parts, body, limit).await?;
     audit.set_caller(&signer.caller);
     let request = ControlRequest::parse(parts, &sent).map_err(|error| reject(error, false))?;
     audit.begin_call(&signer, request.name(), parts);
@@ -393,7 +397,7 @@ async fn prepare(
     app.record_use(&caller, &access_key_id, "s3");
     client.connection.assign_verified(&caller.account);
     client.admit(app, &caller.account)?;
-    app.pace(&caller.account, 0).await?;
+    let _admission = app.admit_request(&caller, 0).await?;
     let mut cx = platform::context(app, &caller, request);
     audit.observe(app, &mut cx, parts);
     if let Some(operation) = address.management_operation(&parts.method) {

@@ -86,9 +86,7 @@ async fn respond(
     let request = RequestInfo {
         id: request_id.to_owned(),
         origin: origin::request_origin(parts),
-        on_behalf_of: None,
-        nesting: 0,
-        trace_id: String::new(),
+        ..RequestInfo::default()
     };
     let cx = platform::context(app, &Caller::anonymous(app.auth.root().clone()), request);
     let own_key = &app.options.endpoints.s3.access_key_id;

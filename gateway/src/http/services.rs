@@ -14,8 +14,8 @@ use hearth_aws_protocol::model::{Model, Operation, Protocol};
 use hearth_aws_protocol::protocol::query;
 use hearth_aws_protocol::wire::Route;
 use hearth_kit::{
-    BodyLimit, Context, EventStreamBody, Identity, InputMembers, RequestInfo, SerializedOutput,
-    Service,
+    Admission, BodyLimit, Context, EventStreamBody, Identity, InputMembers, RequestInfo,
+    SerializedOutput, Service,
 };
 use hearth_lambda::errors::too_busy;
 use hearth_routing::BudgetShare;
@@ -30,6 +30,7 @@ use tracing::{Instrument as _, debug, debug_span, error};
 use super::audit::{AuditRecord, is_unaudited};
 use super::handler::{Client, HandledResponse, ResponseBody, full, log_rejection};
 use super::invoke::{self, VerifiedInvocation};
+use super::signed::AdmittedRequest;
 use super::{body, origin, signed};
 use crate::app::App;
 use crate::platform;
@@ -74,7 +75,11 @@ pub(super) async fn handle(
             }
             None => signed::read(app, scope, client, &parts, &mut body, accept_head).await,
         };
-        let (signer, body) = read.map_err(|rejection| {
+        let AdmittedRequest {
+            signer,
+            admission,
+            body,
+        } = read.map_err(|rejection| {
             must_close = rejection.must_close;
             audit.set_unverified(&rejection.error);
             rejection.error
@@ -90,7 +95,7 @@ pub(super) async fn handle(
                     body,
                 };
                 audit.observe_invocation(app, &call);
-                return invoke::dispatch(app, &call).await;
+                return invoke::dispatch(app, &admission, &call).await;
             }
             route => route,
         };
@@ -108,7 +113,12 @@ pub(super) async fn handle(
         }
         audit.begin_call(&signer, route.operation.name, &parts);
         let cx = platform::context(app, &signer.caller, request_info(request_id, &parts));
-        Box::pin(respond(app, service, route, cx, &parts, &body, audit)).await
+        let call = ServiceRequest {
+            cx,
+            admission,
+            route,
+        };
+        Box::pin(respond(app, service, call, &parts, &body, audit)).await
     };
     let result = handled.await.inspect_err(|error| audit.set_error(error));
     let response = result.unwrap_or_else(|error| reject(service.model, &parts, error, request_id));
@@ -147,11 +157,10 @@ pub(super) fn request_info(request_id: &str, parts: &Parts) -> RequestInfo {
     RequestInfo {
         id: request_id.to_owned(),
         origin: origin::request_origin(parts),
-        on_behalf_of: None,
-        nesting: 0,
         // Pass on the trace id, so that messages sent to queues and topics continue the request's
         // trace.
         trace_id: invoke::trace(&parts.headers).id.to_owned(),
+        ..RequestInfo::default()
     }
 }
 
@@ -194,16 +203,27 @@ fn name(route: Option<&Result<Route, ApiError>>) -> Option<&'static str> {
     Some(route?.as_ref().ok()?.operation.name)
 }
 
+/// An admitted request whose operation is known.
+struct ServiceRequest {
+    cx: Context,
+    admission: Admission,
+    route: Route,
+}
+
 /// Checks the caller's permission, runs the handler and returns the response.
 async fn respond(
     app: &Arc<App>,
     service: &Arc<Service>,
-    route: Route,
-    mut cx: Context,
+    request: ServiceRequest,
     parts: &Parts,
     body: &Bytes,
     audit: &mut AuditRecord,
 ) -> Result<Response<ResponseBody>, ApiError> {
+    let ServiceRequest {
+        mut cx,
+        admission,
+        route,
+    } = request;
     let operation = route.operation;
     audit.observe(app, &mut cx, parts);
     let members = service.model.members(&route, parts, body)?;
@@ -212,7 +232,7 @@ async fn respond(
     let request_id = cx.request.id.clone();
     service.authorize(&cx, operation, &members).await?;
     let requests = app.admission.account_requests(cx.account());
-    if let Some(events) = service.stream(&cx, operation, &members).await {
+    if let Some(events) = service.stream(&cx, &admission, operation, &members).await {
         let slot = requests.take(1).ok_or_else(too_busy)?;
         return Ok(streamed(events?, slot, &request_id));
     }
@@ -224,7 +244,7 @@ async fn respond(
     let counted = body.clone();
     let handler = async move {
         let _counted = counted;
-        let mut call = pin!(call_handler(&running, &cx, operation, members));
+        let mut call = pin!(call_handler(&running, &cx, &admission, operation, members));
         tokio::select! {
             reply = &mut call => drop(sender.send(reply)),
             () = sender.closed() => {
@@ -263,10 +283,11 @@ async fn respond(
 async fn call_handler(
     service: &Service,
     cx: &Context,
+    admission: &Admission,
     operation: &Operation,
     members: InputMembers,
 ) -> Result<SerializedOutput, ApiError> {
-    let call = AssertUnwindSafe(service.call(cx, operation.name, members));
+    let call = AssertUnwindSafe(service.call(cx, admission, operation.name, members));
     // Harmless: the panic is logged, and becomes an error for the client.
     call.catch_unwind().await.unwrap_or_else(|_| {
         error!(operation = operation.name, "a handler panicked");

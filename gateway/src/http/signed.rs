@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hearth_aws_protocol::ApiError;
-use hearth_kit::{BodyLimit, Caller};
+use hearth_kit::{Admission, BodyLimit, Caller};
 use http::header::EXPECT;
 use http::request::Parts;
 use tracing::{debug, debug_span};
@@ -30,7 +30,14 @@ pub(super) struct Signer {
     pub(super) access_key_id: String,
 }
 
-/// Reads a signed request, and returns its caller and its body. `accept_head` runs once the head is
+/// A request that may run.
+pub(super) struct AdmittedRequest {
+    pub(super) signer: Signer,
+    pub(super) admission: Admission,
+    pub(super) body: Bytes,
+}
+
+/// Reads and admits a signed request. `accept_head` runs once the head is
 /// authenticated, and returns the limit of the body or rejects the request.
 pub(super) async fn read(
     app: &Arc<App>,
@@ -39,7 +46,7 @@ pub(super) async fn read(
     parts: &Parts,
     body: &mut impl body::RequestBody,
     accept_head: impl FnOnce() -> Result<BodyLimit, ApiError>,
-) -> Result<(Signer, Bytes), SignedRequestRejection> {
+) -> Result<AdmittedRequest, SignedRequestRejection> {
     let claimed = debug_span!("auth").in_scope(|| app.auth.begin(service, parts, app.unix_ms()));
     let (claimed, limit) = match claimed.and_then(|claimed| Ok((claimed, accept_head()?))) {
         Ok(accepted) => accepted,
@@ -64,18 +71,19 @@ pub(super) async fn read(
             caller.source = Some(client.source);
             app.record_use(&caller, &access_key_id, service);
             client.connection.assign_verified(&caller.account);
-            let paced = app.pace(&caller.account, sent.len()).await;
-            paced.map_err(|error| SignedRequestRejection {
+            let admitted = app.admit_request(&caller, sent.len()).await;
+            let admission = admitted.map_err(|error| SignedRequestRejection {
                 error,
                 must_close: false,
             })?;
-            Ok((
-                Signer {
+            Ok(AdmittedRequest {
+                signer: Signer {
                     caller,
                     access_key_id,
                 },
-                sent,
-            ))
+                admission,
+                body: sent,
+            })
         }
         Err(error) => Err(SignedRequestRejection {
             error,
@@ -92,7 +100,7 @@ pub(super) async fn read_unsigned(
     client: Client<'_>,
     parts: &Parts,
     body: &mut impl body::RequestBody,
-) -> Result<(Signer, Bytes), SignedRequestRejection> {
+) -> Result<AdmittedRequest, SignedRequestRejection> {
     let limit = BodyLimit::new(UNSIGNED_MAX_BYTES);
     let sent = match read_body(app, client, parts, body, limit).await {
         Ok(sent) => sent,
@@ -109,13 +117,14 @@ pub(super) async fn read_unsigned(
         ..Caller::anonymous(app.auth.root().clone())
     };
     let access_key_id = String::new();
-    Ok((
-        Signer {
+    Ok(AdmittedRequest {
+        signer: Signer {
             caller,
             access_key_id,
         },
-        sent,
-    ))
+        admission: App::admit_unsigned(),
+        body: sent,
+    })
 }
 
 /// Whether the client waits for 100 Continue, which a rejected request does not get.

@@ -278,6 +278,8 @@ impl UrlRequest<'_> {
         };
         let mut call = prepare(&self.app.lambda, invocation).await?;
         call.origin.trigger = hearth_records::Trigger::of_kind("url");
+        // Browsers and webhooks do not repeat a throttled request.
+        call.wait = hearth_routing::WaitPolicy::Interactive;
         Ok(call)
     }
 }

@@ -44,8 +44,9 @@ impl OutboundFilter {
         self.internal.iter().any(|server| server.port() == port) || self.has_marker(port)
     }
 
+    /// Port 0 stands for all ordinary ports when a name is resolved, so its marker means nothing.
     fn has_marker(&self, port: u16) -> bool {
-        self.is_marked.is_some_and(|is_marked| is_marked(port))
+        port != 0 && self.is_marked.is_some_and(|is_marked| is_marked(port))
     }
 
     /// Whether a connection to `target` is allowed. `is_local` tells whether an IP address belongs
@@ -153,10 +154,15 @@ mod tests {
         let filter = OutboundFilter {
             networks: networks.iter().map(|one| one.parse().unwrap()).collect(),
             internal: internal.iter().map(|one| one.parse().unwrap()).collect(),
-            is_marked: Some(|port| port == 9229),
+            is_marked: Some(|port| port == 9229 || port == 0),
         };
         let is_local = |ip| ip == IpAddr::from([10, 0, 0, 1]);
         filter.allows(target.parse().unwrap(), is_local)
+    }
+
+    #[test]
+    fn a_marker_of_port_zero_denies_no_local_name() {
+        assert!(allows(&["private"], "127.0.0.1:0"));
     }
 
     #[test]

@@ -16,14 +16,16 @@ use hearth_core::bounded::cache::Cache;
 use hearth_core::ids::AccountId;
 use hearth_core::names::{API_PATH, ClusterNames, FUNCTION_URL_PATH, aws_service, host_name};
 use hearth_iam::TrustedThumbprints;
-use hearth_kit::CallError;
+use hearth_kit::{CallError, ResponsePrefix};
 use hearth_node::client_tls::GATEWAY_SERVER_NAME;
 use hearth_node::slots::Slots;
 use hearth_node::{admin, own_ports};
 use http::header::{HOST, SERVER};
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Body;
 use parking_lot::Mutex;
+use percent_encoding::percent_decode_str;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, Client, ClientBuilder, Url};
@@ -158,8 +160,9 @@ impl OutboundClient {
         };
         parts.uri =
             uri.map_err(|_| CallError::new("BadGateway", "The address is invalid.", 502))?;
+        let prefix = parts.extensions.get().copied();
         let request = reqwest::Request::try_from(Request::from_parts(parts, body));
-        send(&client, request.map_err(unreachable)?).await
+        send(&client, request.map_err(unreachable)?, prefix).await
     }
 
     /// Records the CA that signs the certificates of gateways.
@@ -210,7 +213,7 @@ impl OutboundClient {
         let filter = Arc::clone(&self.filter);
         let client = builder().dns_resolver(FilteringResolver { filter, port });
         let client = client.tls_backend_preconfigured(tls).build();
-        send(&client.map_err(unreachable)?, request).await
+        send(&client.map_err(unreachable)?, request, None).await
     }
 
     /// Sends a request and reads the response. A response with an error status is returned as it is.
@@ -221,14 +224,19 @@ impl OutboundClient {
         names: &ClusterNames,
     ) -> Result<Response<Bytes>, CallError> {
         let denied = || CallError::new("AccessDenied", DENIED, 403);
+        if has_dot_segment(request.uri().path()) {
+            let text = "The path of the URL has a segment `.` or `..`.";
+            return Err(CallError::new("InvalidEndpoint", text, 400));
+        }
         let trusted = request.extensions().get::<TrustedThumbprints>();
         let trusted = trusted.filter(|trusted| !trusted.0.is_empty()).cloned();
+        let prefix = request.extensions().get().copied();
         let request = reqwest::Request::try_from(request).map_err(unreachable)?;
         let port = request.url().port_or_known_default().ok_or_else(denied)?;
         let host = request.url().host_str().unwrap_or_default();
         let is_own_name = is_own_name(request.method(), request.url(), names);
         if is_own_name || self.is_own_application(request.url(), port).await {
-            return self.send_to_self(account, request).await;
+            return self.send_to_self(account, request, prefix).await;
         }
         // Check a literal IP address here, because it bypasses the filtering resolver. The URL
         // parser has already normalized forms such as `http://2130706433` to `127.0.0.1`.
@@ -250,7 +258,7 @@ impl OutboundClient {
         };
         let response = match response {
             Some(response) => response,
-            None => send(&self.client(port)?, request).await?,
+            None => send(&self.client(port)?, request, prefix).await?,
         };
         // Withhold responses from Hearth's admin server, recognized by the `Server` header. The
         // filter cannot block another node's admin port if it has a non-default number.
@@ -288,6 +296,7 @@ impl OutboundClient {
         &self,
         account: &AccountId,
         request: reqwest::Request,
+        prefix: Option<ResponsePrefix>,
     ) -> Result<Response<Bytes>, CallError> {
         let listener = self
             .listener
@@ -325,6 +334,9 @@ impl OutboundClient {
                     .map(|host| (HOST, host)),
             );
         }
+        if let Some(prefix) = prefix {
+            forwarded = forwarded.extension(prefix);
+        }
         let forwarded = forwarded.body(body.unwrap_or_default());
         let forwarded =
             forwarded.map_err(|_| CallError::new("BadGateway", "The URL is invalid.", 502))?;
@@ -344,6 +356,14 @@ impl OutboundClient {
             Ok(())
         }
     }
+}
+
+/// Whether a path has a segment `.` or `..` in any encoding. The client or the server would resolve it,
+/// so a value from an event or a request could leave the path into which a service has put it.
+fn has_dot_segment(path: &str) -> bool {
+    let decoded = percent_decode_str(path).decode_utf8_lossy();
+    let mut segments = decoded.split(['/', '\\']);
+    segments.any(|segment| matches!(segment, "." | ".."))
 }
 
 /// Whether a request belongs to the cluster by its host name alone. No name server is asked for such
@@ -378,14 +398,38 @@ fn builder() -> ClientBuilder {
         .redirect(Policy::none())
 }
 
-/// Sends a request, and reads the whole response.
-async fn send(client: &Client, request: reqwest::Request) -> Result<Response<Bytes>, CallError> {
+/// Sends a request, and reads the whole response or its prefix.
+async fn send(
+    client: &Client,
+    request: reqwest::Request,
+    prefix: Option<ResponsePrefix>,
+) -> Result<Response<Bytes>, CallError> {
     let response = client.execute(request).await.map_err(unreachable)?;
     let response: Response<reqwest::Body> = response.into();
     let (parts, body) = response.into_parts();
+    if let Some(prefix) = prefix {
+        let read = read_prefix(body, prefix).await.map_err(unreachable)?;
+        return Ok(Response::from_parts(parts, read));
+    }
     let read = Limited::new(body, RESPONSE_MAX_BYTES).collect().await;
     let read = read.map_err(|error| CallError::new("BadGateway", error.to_string(), 502))?;
     Ok(Response::from_parts(parts, read.to_bytes()))
+}
+
+/// Reads the start of a body, and drops the rest.
+pub(crate) async fn read_prefix<B: Body<Data = Bytes>>(
+    body: B,
+    ResponsePrefix(length): ResponsePrefix,
+) -> Result<Bytes, B::Error> {
+    let (mut body, mut content) = (std::pin::pin!(body), Vec::new());
+    while content.len() < length
+        && let Some(frame) = body.frame().await
+    {
+        if let Some(data) = frame?.data_ref() {
+            content.extend_from_slice(&data[..data.len().min(length - content.len())]);
+        }
+    }
+    Ok(content.into())
 }
 
 fn unreachable(error: reqwest::Error) -> CallError {
@@ -481,6 +525,9 @@ mod tests {
         assert!(reaches(&private, "2130706433", "/").await);
         assert!(!reaches(&private, "0.0.0.0", "/").await);
         assert!(!reaches(&private, "localhost", "/admin").await);
+        for path in ["/a/../b", "/a/%2e%2E/b", "/a/..%2Fb", "/a\\..\\b"] {
+            assert!(!reaches(&private, "localhost", path).await, "{path}");
+        }
         let marker = own_ports::PortMarker::new(address.port());
         for host in LOOPBACK {
             assert!(!reaches(&private, host, "/").await, "{host}");

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hearth_core::ids::AccountId;
 use hearth_kit::requests::{LogEvent, PutLogEvents};
-use hearth_kit::{BackgroundTaskFuture, CallError, Context, Error};
+use hearth_kit::{BackgroundTaskFuture, CallError, Context, Error, WorkKind};
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
 use tracing::warn;
@@ -159,7 +159,8 @@ async fn put(
     (account, group, stream, role): &LogDestination,
     lines: &[LogEvent],
 ) -> Result<(), CallError> {
-    let cx = cx.in_account(account);
+    // All accounts share this writer, so it must not wait for one.
+    let cx = cx.in_account(account).for_work(WorkKind::Maintenance);
     let cx = match role {
         Some(role) => assume_role(&cx, role)?,
         // Without a role, write as the service itself. This is safe because `authorize_destination`

@@ -197,7 +197,7 @@ async fn read(cx: &Context, uri: &str) -> Result<Value, String> {
     let request = request
         .body(Bytes::new())
         .map_err(|error| error.to_string())?;
-    let response = cx.platform.fetch(cx.account(), request).await;
+    let response = cx.platform.fetch(cx, request).await;
     let response = response.map_err(|error| error.to_string())?;
     if !response.status().is_success() {
         return Err(format!("the response has the status {}", response.status()));

@@ -33,7 +33,7 @@ pub async fn send_http_request(
     let mut request = request.map_err(invalid)?;
     *request.headers_mut() = sent.headers;
     add_gateway_headers(api, trace, request.headers_mut());
-    let (head, body) = cx.platform.fetch(cx.account(), request).await?.into_parts();
+    let (head, body) = cx.platform.fetch(cx, request).await?.into_parts();
     Ok(EndpointResponse {
         status: head.status.as_u16(),
         headers: head.headers,

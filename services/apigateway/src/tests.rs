@@ -482,7 +482,9 @@ fn an_exported_document_creates_the_same_api() {
             json!({ "exportType": kind, "parameters": parameters }),
         );
         let members = InputMembers::from(export.as_object().unwrap().clone());
-        let response = run(crate::service().call(&cx, "GetExport", members)).unwrap();
+        let response =
+            run(crate::service().call(&cx, &hearth_kit::Admission::grant(), "GetExport", members))
+                .unwrap();
         let exported: Value = serde_json::from_slice(&response.payload.unwrap()).unwrap();
         let (_, again) = import(&exported);
         for member in [

@@ -268,7 +268,13 @@ fn a_document_of_sam_is_imported_and_exported() {
     for output in ["JSON", "YAML"] {
         let export = json!({"ApiId": api["ApiId"], "Specification": "OAS30", "OutputType": output});
         let members = export.as_object().unwrap().clone().into();
-        let response = run(crate::service().call(&cluster.cx, "ExportApi", members)).unwrap();
+        let response = run(crate::service().call(
+            &cluster.cx,
+            &hearth_kit::Admission::grant(),
+            "ExportApi",
+            members,
+        ))
+        .unwrap();
         let body = String::from_utf8(response.payload.unwrap().to_vec()).unwrap();
         let again = json!({"ApiId": api["ApiId"], "Body": body});
         assert_eq!(

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::join_all;
 use hearth_core::usage::{DAY_S, Query, month_of};
 use hearth_kit::requests::ListTags;
-use hearth_kit::{CallError, Context, Error};
+use hearth_kit::{CallError, Context, Error, WorkKind};
 
 use crate::bill::{Charge, bill};
 use crate::model::{Expression, GroupDefinition, codes};
@@ -72,7 +72,6 @@ pub(crate) async fn read(
 async fn tags_of(cx: Context, arn: String) -> Result<(String, Tags), CallError> {
     let tags = match cx.send(&ListTags { resource: &arn }).await {
         Ok(response) => response.tags,
-        // The functions of a suspended or deleted account cannot be read either.
         Err(failure) if failure.is_not_found() || failure.status == 403 => Tags::new(),
         Err(failure) => return Err(failure),
     };
@@ -90,7 +89,8 @@ async fn add_tags(cx: &Context, lines: &mut [BillLine]) -> Result<(), Error> {
     for part in functions.chunks(AT_ONCE) {
         let request = part.iter();
         let request = request.map(|(account, arn)| {
-            let cx = cx.in_account(account);
+            // The bill includes the functions of suspended accounts.
+            let cx = cx.in_account(account).for_work(WorkKind::Maintenance);
             tags_of(
                 cx.service_linked("ce.amazonaws.com", &["lambda:ListTags"], "*"),
                 arn.clone(),

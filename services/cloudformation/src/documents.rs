@@ -9,9 +9,8 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::iam::SessionAttributes;
-use hearth_kit::DocumentType;
 pub(crate) use hearth_kit::cloudformation::PhysicalResource;
+use hearth_kit::{DocumentType, StoredCaller};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -140,10 +139,9 @@ pub(crate) struct Operation {
     pub(crate) is_rollback: bool,
     pub(crate) is_cancelled: bool,
     pub(crate) disable_rollback: bool,
-    /// ARN of the role or user that requested the operation. Empty for the account itself.
-    pub(crate) caller: String,
-    /// The tags and the source identity of the caller's session.
-    pub(crate) session: SessionAttributes,
+    /// The caller who requested the operation. A stack without a role acts as this caller.
+    #[serde(flatten)]
+    pub(crate) caller: StoredCaller,
     /// The logical ids of the resources that the operation must leave unchanged or must not delete.
     pub(crate) skipped: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

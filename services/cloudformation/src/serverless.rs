@@ -13,7 +13,7 @@ use hearth_kit::requests::{
     CreateFunction, CreateRole, DeleteFunction, FunctionCode, GetFunctionConfiguration,
     TenancyConfig,
 };
-use hearth_kit::{CallError, Context, Error};
+use hearth_kit::{CallError, Context, Error, StoredCaller};
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 use zip::ZipWriter;
@@ -45,7 +45,7 @@ pub(crate) async fn translate(
     // function only translates, and the resources are created with the caller's own permissions.
     let cx = &cx
         .in_account(&AccountId::platform())
-        .resume_as(None, &Default::default());
+        .resume_as(&StoredCaller::default());
     let name = &function_name();
     let policies: Map<String, Value> = aws_policy_arns("/")
         .filter_map(|arn| Some((arn.rsplit_once('/')?.1.to_owned(), arn.as_str().into())))

@@ -101,7 +101,7 @@ pub(crate) async fn close(cx: &Context, token: &str) -> Result<(), CallError> {
 /// Waits for a number of responses. The first failure ends the wait.
 ///
 /// # Errors
-/// The responses do not arrive in time.
+/// The responses do not arrive in time, or the credentials of the stack's caller are revoked.
 pub(crate) async fn wait(
     cx: &Context,
     token: &str,
@@ -110,6 +110,7 @@ pub(crate) async fn wait(
 ) -> Result<Vec<Value>, CallError> {
     let until = cx.platform.unix_ms() + u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX / 2);
     loop {
+        cx.platform.check_credentials(&cx.caller)?;
         let found = cx.get::<SignalResponses>(token).await?;
         let responses = found.map(|found| found.value.answers).unwrap_or_default();
         let is_failed =

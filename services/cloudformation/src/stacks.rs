@@ -84,12 +84,7 @@ pub(crate) fn operation(cx: &Context, kind: OperationKind, token: Option<String>
         id: cx.uuid(),
         kind,
         token,
-        caller: if cx.caller.is_root() {
-            String::new()
-        } else {
-            cx.caller.role_arn().unwrap_or_else(|| cx.caller.arn())
-        },
-        session: cx.caller.session_attributes(),
+        caller: (&cx.caller).into(),
         started_ms: cx.platform.unix_ms(),
         ..Operation::default()
     }

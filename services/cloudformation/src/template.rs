@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hearth_core::bounded::yaml::{self, Dialect, YamlTree};
 use hearth_kit::cloudformation::ResourceTypes;
-use hearth_kit::{Context, Error};
+use hearth_kit::{Context, Error, Reservation};
 use serde_json::{Map, Value};
 
 use crate::documents::{Stack, StackDefinition};
@@ -14,6 +14,8 @@ use crate::invalid;
 /// "Resources: The maximum number of resources that you can declare in your template. 500".
 /// <https://docs.aws.amazon.com/AWSCloudFormation/latest/UserGuide/cloudformation-limits.html>
 const RESOURCES_MAX: usize = 500;
+/// The memory that a byte of an ordinary template takes once it is parsed.
+const PARSED_BYTES_PER_BYTE: usize = 16;
 /// The sections of a template.
 const SECTIONS: [&str; 11] = [
     "AWSTemplateFormatVersion",
@@ -225,6 +227,25 @@ impl Template {
             "" => Ok(Self::default()),
             text => Self::read(text),
         }
+    }
+
+    /// Like [`Self::from_definition`], for an operation, which holds its template for long.
+    ///
+    /// # Errors
+    /// Also `ThrottlingException` if the account has no memory for the parsed template.
+    pub(crate) async fn load_into(
+        memory: &mut Reservation,
+        cx: &Context,
+        stack: &Stack,
+        definition: &StackDefinition,
+    ) -> Result<Self, Error> {
+        let text = definition.processed.load(cx, stack.unique()).await?;
+        if text.is_empty() {
+            return Ok(Self::default());
+        }
+        let json_bytes = hearth_core::bounded::json::parsed_size(text.as_bytes());
+        memory.require(json_bytes.max(text.len() * PARSED_BYTES_PER_BYTE))?;
+        Self::read(&text)
     }
 
     /// Replaces the content, for example after a transform.

@@ -47,6 +47,7 @@ pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
             let version = cx.platform.mirror().version();
             let stacks = cx.platform.mirror().all_accounts_documents::<Stack>();
             let due = stacks.into_iter().filter(|(_, stack)| stack.is_busy());
+            let due = due.filter(|(account, _)| cx.platform.mirror().is_account_active(account));
             let due: Vec<_> = due
                 .map(|(account, stack)| ((account, stack.name.clone()), stack))
                 .collect();
@@ -67,12 +68,12 @@ pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
                 if operation.owner.is_empty() || silent_ms >= TAKEOVER_MS {
                     taken.insert(key.clone());
                     let cx = cx.in_account(&key.0);
-                    running.push(Box::pin(run_operation(cx, key, me.clone(), heartbeat)));
+                    running.push(Box::pin(run_as_task(cx, key, me.clone(), heartbeat)));
                 } else {
                     silent.insert(key, (heartbeat, silent_ms));
                 }
             }
-            // The operations and their heartbeats run only here, so the scan must not wait.
+            // Operations that have ended are collected until the next scan.
             let mut wait = cx.platform.wait(POLL_INTERVAL);
             while let Either::Left((ended, _)) = select(running.next(), &mut wait).await {
                 let Some(key) = ended else {
@@ -85,15 +86,23 @@ pub(crate) fn work(cx: Context) -> BackgroundTaskFuture {
     })
 }
 
+/// Runs an operation as a task of its account, so that it delays no heartbeat of another account.
+async fn run_as_task(cx: Context, key: StackKey, me: String, seen: Heartbeat) -> StackKey {
+    let operation = Box::pin(run_operation(cx.clone(), key.1.clone(), me, seen));
+    if let Err(error) = cx.run_task(operation).await {
+        tracing::warn!(stack = key.1, %error, "a stack operation did not complete");
+    }
+    key
+}
+
 /// Claims an operation whose last heartbeat was `seen`, and runs it until it ends or is taken over.
-async fn run_operation(cx: Context, key: StackKey, me: String, seen: Heartbeat) -> StackKey {
-    let name = key.1.clone();
+async fn run_operation(cx: Context, name: String, me: String, seen: Heartbeat) {
     let lease = match OperationLease::acquire(&cx, &name, &me, &seen).await {
         Ok(Some(lease)) => lease,
-        Ok(None) => return key,
+        Ok(None) => return,
         Err(error) => {
             tracing::info!(stack = name, %error, "a stack operation was not claimed");
-            return key;
+            return;
         }
     };
     let attempts = async {
@@ -107,8 +116,10 @@ async fn run_operation(cx: Context, key: StackKey, me: String, seen: Heartbeat) 
             cx.platform.wait(Duration::from_secs(1)).await;
         }
     };
-    select(pin!(lease.keep_alive()), pin!(attempts)).await;
-    key
+    // The operation of a suspended account stops as if its gateway had failed. It is taken over
+    // when the account is resumed.
+    let running = select(Box::pin(lease.keep_alive()), Box::pin(attempts));
+    select(running, pin!(cx.interruption())).await;
 }
 
 /// Runs all steps of an operation, and of the rollback that may follow.
@@ -136,7 +147,8 @@ async fn steps(owner: &Context, lease: &OperationLease<'_>) -> Result<(), Error>
             (_, true) => &stack.current,
             (_, false) => &operation.target,
         };
-        let template = Template::from_definition(owner, stack, target).await?;
+        let mut memory = owner.reservation();
+        let template = Template::load_into(&mut memory, owner, stack, target).await?;
         let run = OperationRun {
             cx,
             stack,
@@ -258,12 +270,7 @@ fn identity(owner: &Context, stack: &Stack) -> Context {
                 tracing::info!(stack = %stack.id, %error, "the stack's role cannot be assumed");
             })
             .unwrap_or_else(|_| anonymous()),
-        (None, Some(operation)) => {
-            let caller = Some(operation.caller.as_str()).filter(|arn| !arn.is_empty());
-            owner
-                .resume_as(caller, &operation.session)
-                .via("cloudformation")
-        }
+        (None, Some(operation)) => owner.resume_as(&operation.caller).via("cloudformation"),
         (None, None) => anonymous(),
     };
     cx.request.origin.clone_from(&stack.settings.origin);

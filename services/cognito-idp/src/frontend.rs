@@ -179,7 +179,10 @@ async fn call(cx: &Context, parts: &Parts, body: &Bytes) -> Result<Response<Byte
     let route = MODEL.route(parts, body)?;
     let members = MODEL.members(&route, parts, body)?;
     let operation = route.operation;
-    let response = SERVICE.call(cx, operation.name, members).await?;
+    let admission = cx.admit(body.len()).await?;
+    let response = SERVICE
+        .call(cx, &admission, operation.name, members)
+        .await?;
     Ok(MODEL.success(operation, &response, &cx.request.id))
 }
 

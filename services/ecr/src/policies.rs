@@ -23,7 +23,7 @@ pub(crate) fn authorize<'a>(
 ) -> AuthorizeFuture<'a> {
     Box::pin(async move {
         let arns = crate::resources(cx.scope(), operation.name, &members.named);
-        if cx.caller.is_root() || arns.is_empty() {
+        if arns.is_empty() {
             return cx.check_operation("ecr", operation, &arns);
         }
         let action = format!("ecr:{}", operation.name);

@@ -108,8 +108,8 @@ fn pattern_keys(pattern: Option<&str>) -> ConditionContext {
     condition_keys
 }
 
-/// Checks that the caller may perform one action. The root user needs no check on its own account's
-/// buses. For a bus of another account, the bus's policy must allow the action.
+/// Checks that the caller may perform one action. For a bus of another account, the bus's policy
+/// must allow the action.
 fn check(
     cx: &Context,
     bus: &BusName,

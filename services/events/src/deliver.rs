@@ -31,8 +31,7 @@ const AFTER_DEAD_LETTERS: Duration = Duration::from_secs(20);
 const BUSES_MAX: u8 = 5;
 
 /// The reason why an input transformer has no output for an event.
-pub(crate) const TRANSFORM_FAILED: &str =
-    "The output of the input transformer is not JSON or is too large.";
+pub(crate) const TRANSFORM_FAILED: &str = "The output of the input transformer is not JSON or is too large, or the HTTP parameters are too large.";
 /// The error code of that failure in a dead-letter queue.
 const INVALID_JSON: &str = "INVALID_JSON";
 
@@ -336,7 +335,11 @@ impl TargetDelivery<'_> {
                     .as_ref()
                     .filter(|_| service == "sqs");
                 message.key = group.and_then(|group| group.message_group_id.as_deref());
-                self.send_as_service(arn, message).await
+                // "If no execution role is configured, EventBridge uses resource-based policies."
+                match self.target.role_arn {
+                    Some(_) => target.send(&self.as_role()?, message).await,
+                    None => self.send_as_service(arn, message).await,
+                }
             }
         }
     }

@@ -19,28 +19,33 @@ use crate::model::HttpParameters;
 use crate::paths;
 use crate::tokens::{self, Token};
 
+/// The most bytes that the HTTP parameters of one request take from an event. Web servers accept
+/// less in a request's head.
+pub(crate) const SELECTED_MAX_BYTES: usize = 64 << 10;
+/// The most JSON paths in the HTTP parameters of one request. Each may scan the whole event.
+const PATHS_MAX: usize = 100;
+
 impl HttpParameters {
-    /// Returns the parameters with their JSON paths replaced by values from the event.
-    pub fn resolve_paths(&self, event: &str) -> Self {
-        let resolve = |text: &String| {
-            if text.starts_with("$.") {
-                paths::text(event, text).unwrap_or_default()
-            } else {
-                text.clone()
+    /// Returns the parameters with their JSON paths replaced by values from the event. `None`: there
+    /// are more than 100 paths, or they select more than 64 KiB.
+    pub fn resolve_paths(&self, event: &str) -> Option<Self> {
+        let mut resolved = self.clone();
+        let maps = [
+            &mut resolved.header_parameters,
+            &mut resolved.query_string_parameters,
+        ];
+        let named = maps.into_iter().flatten().flat_map(BTreeMap::values_mut);
+        let values = named.chain(resolved.path_parameter_values.iter_mut().flatten());
+
+        let mut selected_bytes = 0;
+        for (index, value) in values.filter(|value| value.starts_with("$.")).enumerate() {
+            *value = paths::text(event, value).unwrap_or_default();
+            selected_bytes += value.len();
+            if index >= PATHS_MAX || selected_bytes > SELECTED_MAX_BYTES {
+                return None;
             }
-        };
-        let all = |map: &BTreeMap<String, String>| {
-            let all = map
-                .iter()
-                .map(|(name, value)| (name.clone(), resolve(value)));
-            all.collect()
-        };
-        let values = self.path_parameter_values.as_ref();
-        Self {
-            path_parameter_values: values.map(|values| values.iter().map(resolve).collect()),
-            header_parameters: self.header_parameters.as_ref().map(all),
-            query_string_parameters: self.query_string_parameters.as_ref().map(all),
         }
+        Some(resolved)
     }
 }
 
@@ -157,7 +162,7 @@ pub async fn send(
     let body = with_fields(input, connection.body.clone());
     let response = cx
         .platform
-        .fetch(cx.account(), draft.finish(&destination.method, body)?)
+        .fetch(cx, draft.finish(&destination.method, body)?)
         .await?;
     connection.observe(cx, &response);
     check(&response)?;
@@ -269,10 +274,7 @@ pub(crate) async fn token(
     let body = fields.collect::<Vec<_>>().join("&");
     let method = credentials.http_method.as_deref().unwrap_or("POST");
     let method = method.to_ascii_uppercase();
-    let response = cx
-        .platform
-        .fetch(cx.account(), draft.finish(&method, body)?)
-        .await?;
+    let response = cx.platform.fetch(cx, draft.finish(&method, body)?).await?;
     check(&response)?;
     // Harmless: a response that is not JSON has no token, which is an error below.
     let reply: Value = hearth_core::json::from_slice(response.body()).unwrap_or(Value::Null);
@@ -345,7 +347,10 @@ pub async fn invoke(
         .push((CONTENT_TYPE.to_string(), "application/json".to_owned()));
     let method = if method == "*" { "POST" } else { method };
     let request = draft.finish(method, input.to_owned())?;
-    let response = cx.platform.relay(&cx.platform.address(), request).await?;
+    let response = cx
+        .platform
+        .relay(cx, &cx.platform.address(), request)
+        .await?;
     check(&response)?;
     Ok(response)
 }

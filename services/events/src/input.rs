@@ -42,6 +42,18 @@ pub(crate) fn input(
     }
 }
 
+/// Returns an upper bound of the size of [`input`] for an event of `event_bytes`.
+pub(crate) fn input_max_bytes(target: &Target, event_bytes: usize) -> usize {
+    match (&target.input, &target.input_transformer) {
+        (Some(constant), _) => constant.len(),
+        (None, Some(InputTransformer { input_template, .. })) => {
+            let variables = input_template.matches('<').count();
+            (input_template.len() + variables * event_bytes).min(FILLED_MAX)
+        }
+        (None, None) => event_bytes,
+    }
+}
+
 fn transform(
     transformer: &InputTransformer,
     event: &Value,

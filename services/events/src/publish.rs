@@ -11,7 +11,8 @@ use serde_json::Value;
 use crate::deliver::{TRANSFORM_FAILED, TargetInput};
 use crate::documents::{Bus, RuleView};
 use crate::event::{self, Event};
-use crate::input::{MatchedRule, input};
+use crate::http::SELECTED_MAX_BYTES;
+use crate::input::{MatchedRule, input, input_max_bytes};
 use crate::model::{KinesisParameters, Target};
 use crate::names::{DEFAULT, bus_arn, rule_arn};
 use crate::routes::RuleCache;
@@ -19,6 +20,8 @@ use crate::{MODEL, archives, deliver, metrics, paths};
 
 /// The number of rules whose targets receive an event concurrently.
 const AT_ONCE: usize = 64;
+/// The size of their inputs. A rule with more runs alone.
+const AT_ONCE_BYTES: usize = 1 << 20;
 
 /// How an event arrived at the bus.
 #[derive(Clone, Debug, Default)]
@@ -33,7 +36,8 @@ pub(crate) struct EventProvenance {
 /// for a bus that does not exist is dropped, as on AWS.
 ///
 /// # Errors
-/// Rules cannot read the event, or the message log does not accept a pending delivery to a target.
+/// Rules cannot read the event, the account has no memory for their targets' inputs, or the message
+/// log does not accept a pending delivery to a target.
 pub(crate) async fn publish(
     home: &Context,
     bus: &str,
@@ -79,11 +83,41 @@ async fn route(
         text: &text,
         way,
     };
-    for some in rules.chunks(AT_ONCE) {
+    let sizes: Vec<usize> = rules
+        .iter()
+        .map(|rule| inputs_max_bytes(rule, text.len()))
+        .collect();
+    // The largest group is reserved first, so that a throttled event has reached no target.
+    let mut memory = home.reservation();
+    memory.grow_for_expansion(sizes.iter().copied().max().unwrap_or(0))?;
+
+    let mut start = 0;
+    while start < rules.len() {
+        let some = &rules[start..][..group_length(&sizes[start..])];
         let matched = join_all(some.iter().map(|rule| found.deliver_to_targets(home, rule))).await;
         matched.into_iter().collect::<Result<(), Error>>()?;
+        start += some.len();
     }
     Ok(())
+}
+
+/// Returns an upper bound of the bytes that all targets of a rule get from an event.
+fn inputs_max_bytes(rule: &RuleView, event_bytes: usize) -> usize {
+    let of_target = |target: &Target| {
+        let parameters = target.http_parameters.as_ref();
+        input_max_bytes(target, event_bytes) + parameters.map_or(0, |_| SELECTED_MAX_BYTES)
+    };
+    rule.rule.targets.iter().map(of_target).sum()
+}
+
+/// Returns how many of the first rules run together, given the sizes of their inputs.
+fn group_length(sizes: &[usize]) -> usize {
+    let mut total = 0;
+    let fitting = sizes.iter().take(AT_ONCE).take_while(|bytes| {
+        total += **bytes;
+        total <= AT_ONCE_BYTES
+    });
+    fitting.count().max(1)
 }
 
 /// An event that is being published, together with its serialized JSON.
@@ -115,7 +149,11 @@ impl PublishedEvent<'_> {
         };
         let sending = rule.rule.targets.iter().map(|target| async {
             let dead_letters = target.dead_letter_config.as_ref();
-            let input = match input(target, self.event, self.text, matched) {
+            let parameters = target.http_parameters.as_ref();
+            let http_parameters = parameters.and_then(|some| some.resolve_paths(self.text));
+            let is_resolved = http_parameters.is_some() == parameters.is_some();
+            let input = input(target, self.event, self.text, matched).filter(|_| is_resolved);
+            let input = match input {
                 Some(input) => TargetInput::Ready(input),
                 None if dead_letters.is_some_and(|config| config.arn.is_some()) => {
                     TargetInput::Untransformed(self.text.to_owned())
@@ -128,10 +166,7 @@ impl PublishedEvent<'_> {
                 }
             };
             let target = Target {
-                http_parameters: target
-                    .http_parameters
-                    .as_ref()
-                    .map(|some| some.resolve_paths(self.text)),
+                http_parameters,
                 kinesis_parameters: deliver::is_stream(target)
                     .then(|| partition(target, self.text)),
                 input: None,

@@ -22,7 +22,7 @@ use time::OffsetDateTime;
 use crate::documents::{Destination, Stream};
 use crate::names::{PrefixVariables, file, prefix};
 use crate::records::unpack;
-use crate::transform::{FailedRecord, TransformOutput, transform};
+use crate::transform::{FailedRecord, TransformError, TransformOutput, transform};
 use crate::{PRINCIPAL, arn};
 
 /// The consumer under which the outcomes of records are counted. Those of whole objects are counted
@@ -219,11 +219,12 @@ async fn invoke(
 ) -> Result<TransformOutput, DeliveryFailure> {
     match transform(cx, function, stream, &records).await {
         Ok(changed) => Ok(changed),
-        Err(reason) if number < INVOCATIONS => Err(DeliveryFailure {
+        Err(TransformError::Unavailable(reason)) => Err(reason.into()),
+        Err(TransformError::Function(reason)) if number < INVOCATIONS => Err(DeliveryFailure {
             reason,
             is_of_function: true,
         }),
-        Err(reason) => {
+        Err(TransformError::Function(reason)) => {
             let failed = records.into_iter().map(|data| FailedRecord {
                 data,
                 code: "Lambda.InvocationFailed",

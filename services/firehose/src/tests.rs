@@ -22,7 +22,8 @@ const FUNCTION: &str = "arn:aws:lambda:us-east-1:123456789012:function:f";
 type WrittenObjects = Arc<Mutex<Vec<(String, Bytes)>>>;
 
 /// Returns a service with a function that converts letters to uppercase. It drops `drop` and fails
-/// for `bad`. It never responds if the first record is `slow`.
+/// for `bad`. It never responds if the first record is `slow`, and finds no capacity if it is
+/// `full`.
 fn functions() -> Service {
     let service = empty_service("lambda", "Invoke", &["FunctionName", "Payload"]);
     service.on_each(&["Invoke"], |_, _, members| {
@@ -31,6 +32,11 @@ fn functions() -> Service {
             let event: Value = serde_json::from_str(event).unwrap();
             if event["records"][0]["data"] == STANDARD.encode("slow") {
                 std::future::pending::<()>().await;
+            }
+            if event["records"][0]["data"] == STANDARD.encode("full") {
+                return Err(hearth_kit::Error::service_unavailable(
+                    "The workers are full.",
+                ));
             }
             let records = event["records"].as_array().unwrap().iter().map(|record| {
                 let data = STANDARD.decode(record["data"].as_str().unwrap()).unwrap();
@@ -234,6 +240,16 @@ fn records_are_given_up_if_the_function_never_responds() {
     assert_eq!(line["errorCode"], "Lambda.InvocationFailed");
     assert_eq!(line["attemptsMade"], 4);
     assert_eq!(&*objects[1].1, b"NEW\n");
+}
+
+#[test]
+fn records_stay_buffered_while_the_workers_are_full() {
+    let world = TestEnv::new();
+    world.create(with_function()).unwrap();
+    world.put(&["full"]);
+    for _ in 0..8 {
+        assert_eq!(world.after(100), []);
+    }
 }
 
 #[test]

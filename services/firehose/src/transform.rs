@@ -41,25 +41,37 @@ pub(crate) struct TransformOutput {
     pub(crate) failed: Vec<FailedRecord>,
 }
 
+/// The reason why records were not transformed.
+#[derive(Debug)]
+pub(crate) enum TransformError {
+    /// The function failed, does not exist, is throttled or did not respond in time.
+    Function(String),
+    /// The cluster could not run the function to its end, for example because its workers are full.
+    Unavailable(String),
+}
+
+impl TransformError {
+    fn function(reason: &str) -> Self {
+        Self::Function(reason.chars().take(REASON_MAX_CHARS).collect())
+    }
+}
+
 /// Invokes a Lambda function to transform records. `cx` must act as the stream's IAM role.
-///
-/// # Errors
-/// The function failed, does not exist or did not respond in time.
 pub(crate) async fn transform(
     cx: &Context,
     function: &str,
     stream: &str,
     records: &[Bytes],
-) -> Result<TransformOutput, String> {
+) -> Result<TransformOutput, TransformError> {
     let changing = pin!(change(cx, function, stream, records));
-    let changed = match select(changing, pin!(cx.platform.wait(FUNCTION_MAX))).await {
+    match select(changing, pin!(cx.platform.wait(FUNCTION_MAX))).await {
         Either::Left((changed, _)) => changed,
         Either::Right(_) => {
             let seconds = FUNCTION_MAX.as_secs();
-            Err(format!("The function did not respond within {seconds} s."))
+            let reason = format!("The function did not respond within {seconds} s.");
+            Err(TransformError::Function(reason))
         }
-    };
-    changed.map_err(|reason| reason.chars().take(REASON_MAX_CHARS).collect())
+    }
 }
 
 /// Invokes the function with one chunk of records at a time.
@@ -68,7 +80,7 @@ async fn change(
     function: &str,
     stream: &str,
     records: &[Bytes],
-) -> Result<TransformOutput, String> {
+) -> Result<TransformOutput, TransformError> {
     let mut changed = TransformOutput::default();
     let mut rest = records;
     while !rest.is_empty() {
@@ -84,12 +96,17 @@ async fn change(
         let (batch, others) = rest.split_at(count.min(rest.len()));
         let event = event(cx, stream, batch).to_string();
         let response = cx.send(&Invoke::new(function, &event)).await;
-        let response = response.map_err(|failure| failure.message)?;
+        let response = response.map_err(|failure| match failure.status {
+            500 | 503 => TransformError::Unavailable(failure.message),
+            _ => TransformError::function(&failure.message),
+        })?;
         let payload = hearth_core::json::from_accepted::<Value>(response.payload.as_bytes());
-        let payload =
-            payload.map_err(|error| format!("The function's response cannot be read: {error}"))?;
+        let payload = payload.map_err(|error| {
+            TransformError::function(&format!("The function's response cannot be read: {error}"))
+        })?;
         if response.function_error.is_some() {
-            return Err(format!("The function failed: {}", payload["errorMessage"]));
+            let reason = format!("The function failed: {}", payload["errorMessage"]);
+            return Err(TransformError::function(&reason));
         }
         read(batch, &payload, &mut changed);
         rest = others;

@@ -98,18 +98,28 @@ fn read<T: DeserializeOwned + Default>(members: &InputMembers, name: &str) -> T 
 }
 
 /// Resolves the KMS key that a request member names, for authorization. Returns `None` if no check
-/// is needed: the root user may use all keys of its own account, and a request without the member
-/// is rejected later.
+/// is needed, because the handler rejects the request.
 async fn named_key(cx: &Context, name: Option<&str>) -> Result<Option<KeyRef>, Error> {
     let Some(name) = name else {
         return Ok(None);
     };
     let account = Arn::parse(name).map(|arn| arn.account);
     let is_own = account.is_none_or(|account| account == cx.account().as_str());
-    if cx.caller.is_root() && is_own {
-        return Ok(None);
+    leave_to_handler(cx, is_own, KeyRef::resolve(cx, name).await)
+}
+
+/// Ignores a client error for the root user's own key. Nothing has to be hidden from that caller,
+/// and the handler validates the input before it returns the same error.
+fn leave_to_handler<T>(
+    cx: &Context,
+    is_own: bool,
+    found: Result<T, Error>,
+) -> Result<Option<T>, Error> {
+    match found {
+        // Harmless: the handler looks the key up again, and returns the error.
+        Err(error) if is_own && cx.caller.is_root() && error.status().is_client_error() => Ok(None),
+        found => found.map(Some),
     }
-    KeyRef::resolve(cx, name).await.map(Some)
 }
 
 /// Returns the key that decrypts the ciphertext of a request.
@@ -125,15 +135,18 @@ async fn source(
     let key_id = member("KeyId");
     let modifiers: Vec<String> = read(members, "DryRunModifiers");
     let is_dry_run = prefix.is_empty() && ignores_ciphertext(read(members, "DryRun"), &modifiers);
-    if is_dry_run || cx.caller.is_root() && is_own {
+    if is_dry_run {
         return named_key(cx, key_id).await;
     }
     let algorithm = member("EncryptionAlgorithm");
-    let address = usable_key::source(cx, key_id, algorithm, &blob).await?;
-    if key_id.is_none() {
-        view(&address).await.map_err(usable_key::hide_missing_key)?;
-    }
-    Ok(Some(address))
+    let found = async {
+        let address = usable_key::source(cx, key_id, algorithm, &blob).await?;
+        if key_id.is_none() {
+            view(&address).await.map_err(usable_key::hide_missing_key)?;
+        }
+        Ok(address)
+    };
+    leave_to_handler(cx, is_own, found.await)
 }
 
 /// Returns the permissions that a request needs on KMS keys.
@@ -253,10 +266,9 @@ fn condition_values(
 async fn check_permission(cx: &Context, needed: &RequiredPermission) -> Result<(), Error> {
     let address = &needed.address;
     let is_own = address.home.account() == cx.account();
-    if is_own && cx.caller.is_root() {
+    let Some(view) = leave_to_handler(cx, is_own, view(address).await)? else {
         return Ok(());
-    }
-    let view = view(address).await?;
+    };
     let condition_keys = condition_values(cx, needed, &view);
     let condition_keys = condition_keys
         .iter()
@@ -274,8 +286,8 @@ async fn check_permission(cx: &Context, needed: &RequiredPermission) -> Result<(
         cx.permissions.check_access(&question)?;
         // "No AWS principal has any permissions to a KMS key unless that permission is explicitly
         // allowed in a key policy, IAM policy, or grant." An IAM policy applies only if the key
-        // policy allows it.
-        if cx.permissions.resource_policy_allows(&question) {
+        // policy allows it. Hearth exempts the root user, whom only a `Deny` stops.
+        if (is_own && cx.caller.is_root()) || cx.permissions.resource_policy_allows(&question) {
             return Ok(());
         }
         let caller = cx.caller.arn();

@@ -56,7 +56,14 @@ impl Client {
         let known = self.service.model.operation(operation).unwrap();
         let response = run(async {
             self.service.authorize(&self.cx, known, &members).await?;
-            self.service.call(&self.cx, operation, members).await
+            self.service
+                .call(
+                    &self.cx,
+                    &hearth_kit::Admission::grant(),
+                    operation,
+                    members,
+                )
+                .await
         });
         let response = response.map_err(|error| error.to_string())?;
         Ok(response.members().unwrap().into())

@@ -38,9 +38,6 @@ pub(crate) async fn stored_keys(
     members: &Map<String, Value>,
 ) -> Result<ConditionContext, ApiError> {
     let mut condition_keys = ConditionContext::default();
-    if cx.caller.is_root() {
-        return Ok(condition_keys);
-    }
     let text = |name: &str| members.get(name).and_then(Value::as_str);
     // Harmless: the handler rejects an invalid function name.
     let named = |name: &str| resolve(cx.account(), &cx.region, name, None).ok();

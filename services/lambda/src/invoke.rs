@@ -2,10 +2,14 @@
 //! message log. Gateways call [`prepare`] and [`run`] for each request; other services call the
 //! handlers.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hearth_aws_protocol::ApiError;
+use hearth_core::Arn;
 use hearth_core::error::ErrorCode;
 use hearth_core::events::{EventDetails, FunctionKey};
 use hearth_core::ids::{AccountId, IdError};
@@ -17,8 +21,8 @@ use hearth_kit::authority::ConditionContext;
 use hearth_kit::{AccessQuery, Context, Identity};
 use hearth_records::Trigger;
 use hearth_routing::{
-    FunctionRecord, InvokeCall, InvokeOutcome, VersionEntry, lineage, not_found,
-    payload_or_empty_object,
+    FunctionRecord, InvokeCall, InvokeError, InvokeOutcome, VersionEntry, WaitPolicy, WaitTracker,
+    lineage, not_found, payload_or_empty_object,
 };
 use serde::de::IgnoredAny;
 
@@ -38,6 +42,21 @@ const ACTION: &str = "lambda:InvokeFunction";
 const ACCEPTED: i32 = 202;
 /// The status of a dry-run invocation.
 const CHECKED: i32 = 204;
+/// The interval at which a waiting background invocation checks that its account is still active.
+const SUSPENSION_CHECK: Duration = Duration::from_secs(1);
+
+/// Returns how a service waits for capacity when it invokes a function for the resource `source_arn`.
+pub fn service_wait_policy(source_arn: &str) -> WaitPolicy {
+    match Arn::parts(source_arn).service {
+        // A task or an execution with a shorter timeout ends the wait itself.
+        "states" | "pipes" => WaitPolicy::Background(Duration::from_mins(15)),
+        // All four steps of a rotation must fit into an hour.
+        "secretsmanager" => WaitPolicy::Background(Duration::from_mins(5)),
+        // This is half of the time limit of a transformation. The records then stay buffered.
+        "firehose" => WaitPolicy::Background(Duration::from_secs(15)),
+        _ => WaitPolicy::Interactive,
+    }
+}
 
 /// The caller of an invocation.
 pub trait InvokingPrincipal: Sync {
@@ -47,6 +66,8 @@ pub trait InvokingPrincipal: Sync {
     fn arn(&self) -> String;
     /// The caller's ARN, or that of the resource for which a service calls.
     fn source(&self) -> String;
+    /// How the caller's invocations wait while the workers are full.
+    fn wait_policy(&self) -> WaitPolicy;
     /// The id under which the source knows the call, such as that of a workflow's task.
     fn source_request_id(&self) -> Option<String> {
         None
@@ -72,6 +93,9 @@ impl InvokingPrincipal for Context {
             (Identity::Role { .. }, Some(resource)) if !resource.is_empty() => resource.clone(),
             _ => self.caller.source(),
         }
+    }
+    fn wait_policy(&self) -> WaitPolicy {
+        service_wait_policy(&InvokingPrincipal::source(self))
     }
     fn source_request_id(&self) -> Option<String> {
         let request = &self.request;
@@ -292,8 +316,7 @@ pub async fn prepare(
         return Err(denied(&caller.arn(), region, &function, action));
     }
     if !lambda.events.mirror.is_account_active(&function.account) {
-        let text = format!("The account {} is suspended.", function.account);
-        return Err(ApiError::access_denied(text));
+        return Err(suspended(&function.account));
     }
     let record = record.map_err(api_error)?;
     let entry = record
@@ -311,6 +334,7 @@ pub async fn prepare(
             None => entry.arn.clone(),
         },
         parts: None,
+        wait: caller.wait_policy(),
         origin: Box::new(
             Trigger {
                 request_id: caller.source_request_id(),
@@ -363,17 +387,52 @@ pub async fn run(
     }
     let arn = call.invoked_arn.clone();
     let started = lambda.now();
-    let outcome = lambda
-        .functions
-        .invoker
-        .invoke(call)
-        .await
-        .map_err(|error| invoke_error(error, &arn));
+    let outcome = match call.wait {
+        WaitPolicy::Background(_) => Box::pin(run_in_background(lambda, call, &arn)).await,
+        WaitPolicy::Shed | WaitPolicy::Interactive => {
+            let outcome = lambda.functions.invoker.invoke(call).await;
+            outcome.map_err(|error| invoke_error(error, &arn))
+        }
+    };
     lambda
         .functions
         .metrics
         .invoked_ms(lambda.now().since(started));
     outcome
+}
+
+/// Runs an invocation that may wait for minutes. It does not begin if its account is suspended
+/// meanwhile. A lack of capacity is reported with status 503, so that services can tell it from a
+/// throttle that AWS has too.
+async fn run_in_background(
+    lambda: &LambdaComponents,
+    call: InvokeCall,
+    arn: &str,
+) -> Result<InvokeOutcome, ApiError> {
+    let account = call.entry.key.account.clone();
+    let tracker = WaitTracker::current().unwrap_or_default();
+    let invoking = Arc::clone(&tracker).track(lambda.functions.invoker.invoke(call));
+    let suspension = async {
+        while !tracker.is_waiting() || lambda.events.mirror.is_account_active(&account) {
+            tokio::time::sleep(SUSPENSION_CHECK).await;
+        }
+    };
+    let outcome = tokio::select! {
+        biased;
+        outcome = invoking => outcome,
+        () = suspension => return Err(suspended(&account)),
+    };
+    outcome.map_err(|error| {
+        if error.is_lack_of_capacity() {
+            invoke_error(InvokeError::WaitedTooLong, arn)
+        } else {
+            invoke_error(error, arn)
+        }
+    })
+}
+
+fn suspended(account: &AccountId) -> ApiError {
+    ApiError::access_denied(format!("The account {account} is suspended."))
 }
 
 /// Adds an invocation to the chain of requests that caused it.

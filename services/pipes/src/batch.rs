@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use hearth_core::ids::timestamp;
 use hearth_kit::consumer::DeliveryOutcome;
-use hearth_kit::{CallError, Context, MetricScope, Target, TargetMessage};
+use hearth_kit::{CallError, Context, MetricScope, Reservation, Target, TargetMessage};
 use hearth_lambda::mapping::Pipe;
 use hearth_lambda::mapping::delivery::{RecordOutcomes, SourceBatch};
 use serde_json::json;
@@ -82,11 +82,12 @@ async fn carry(
     let events = events(batch)?.into_iter();
     let (ids, events): (Vec<_>, Vec<_>) = events.map(|PipeEvent { id, json }| (id, json)).unzip();
     let count_failure = |name: &str| count(cx, variables.pipe, &[(name, "None", 1.0)]);
-    let events = enrich(&role, variables, events).await;
+    let (mut events_memory, mut inputs_memory) = (cx.reservation(), cx.reservation());
+    let events = enrich(&role, variables, events, &mut events_memory).await;
     let events = events.inspect_err(|_| count_failure("EnrichmentStageFailed"))?;
     let parameters = variables.settings.target_parameters.as_ref();
     let template = parameters.and_then(|all| all.input_template.as_deref());
-    let sent = OutgoingEvent::all(events, template, variables);
+    let sent = OutgoingEvent::all(&mut inputs_memory, events, template, variables);
     let sent = sent.inspect_err(|_| count_failure("TargetStageFailed"))?;
     let failed = if sent.is_empty() {
         FailedEvents::default()
@@ -122,25 +123,31 @@ async fn enrich(
     cx: &Context,
     variables: &PipeVariables<'_>,
     events: Vec<String>,
+    memory: &mut Reservation,
 ) -> Result<Vec<String>, CallError> {
     let Some(arn) = &variables.settings.enrichment else {
         return Ok(events);
     };
     let parameters = variables.settings.enrichment_parameters.as_ref();
     let template = parameters.and_then(|all| all.input_template.as_deref());
-    let sent = OutgoingEvent::all(events, template, variables)?;
-    let mut enriched = Vec::new();
+    let mut inputs_memory = cx.reservation();
+    let sent = OutgoingEvent::all(&mut inputs_memory, events, template, variables)?;
+
+    let (mut enriched, mut bytes) = (Vec::new(), 0);
+    let mut add = |response: String| {
+        bytes += response.len();
+        target::reserve(memory, bytes)?;
+        enriched_events(&response).map(|events| enriched.extend(events))
+    };
     if target::takes_batches(arn) {
         for (_, array) in target::arrays(&sent, target::batch_max_bytes(arn)) {
-            let response = target::invoke(cx, arn, &array).await?;
-            enriched.extend(enriched_events(&response)?);
+            add(target::invoke(cx, arn, &array).await?)?;
         }
         return Ok(enriched);
     }
     let http = target::http(parameters.and_then(|all| all.http_parameters.as_ref()))?;
     for one in &sent {
-        let response = target::request(cx, arn, http.clone(), one).await?;
-        enriched.extend(enriched_events(&response)?);
+        add(target::request(cx, arn, http.clone(), one).await?)?;
     }
     Ok(enriched)
 }

@@ -9,7 +9,9 @@ use hearth_core::limits::{ASYNC_REQUEST_MAX_BYTES, SYNC_REQUEST_MAX_BYTES};
 use hearth_events::model::HttpParameters;
 use hearth_events::{call_api, call_destination};
 use hearth_kit::requests::{BusEvent, EventTime, Invoke, StartSyncExecution};
-use hearth_kit::{AccessQuery, CallError, Context, Error, Target, TargetKind, TargetMessage};
+use hearth_kit::{
+    AccessQuery, CallError, Context, Error, Reservation, Target, TargetKind, TargetMessage,
+};
 use hearth_lambda::mapping::delivery::reported_failures;
 use serde_json::Value;
 
@@ -20,6 +22,9 @@ use crate::invalid;
 /// The maximum size of the input of a state machine's execution.
 const EXECUTION_INPUT_MAX_BYTES: usize = 256 << 10;
 
+/// The most that a template or an enrichment may make of one batch: four times the largest batch.
+const BATCH_MAX_BYTES: usize = 24 << 20;
+
 /// An event to be sent to the target.
 pub(crate) struct OutgoingEvent {
     /// The event as JSON, for settings that refer to a part of it.
@@ -29,19 +34,33 @@ pub(crate) struct OutgoingEvent {
 }
 
 impl OutgoingEvent {
-    /// Applies a template to events.
+    /// Applies a template to events, and reserves the inputs in `memory`.
     pub(crate) fn all(
+        memory: &mut Reservation,
         events: Vec<String>,
         template: Option<&str>,
         variables: &PipeVariables<'_>,
     ) -> Result<Vec<Self>, CallError> {
-        let mut all = Vec::new();
+        let (mut all, mut bytes) = (Vec::new(), 0);
         for event in events {
             let input = input(template, &event, variables)?;
+            if template.is_some() {
+                bytes += input.len();
+                reserve(memory, bytes)?;
+            }
             all.push(Self { event, input });
         }
         Ok(all)
     }
+}
+
+/// Reserves the `bytes` that a template or an enrichment has made of a batch so far.
+pub(crate) fn reserve(memory: &mut Reservation, bytes: usize) -> Result<(), CallError> {
+    if bytes > BATCH_MAX_BYTES {
+        let text = "A template or an enrichment makes more than 24 MiB of one batch. Use a smaller BatchSize.";
+        return Err(CallError::new("PayloadTooLarge", text, 400));
+    }
+    Ok(memory.grow_for_expansion(bytes)?)
 }
 
 fn invalid_parameters(error: serde_json::Error) -> CallError {
@@ -169,7 +188,12 @@ pub(crate) async fn request(
     let Arn {
         service, resource, ..
     } = Arn::parts(arn);
-    let parameters = parameters.map(|parameters| parameters.resolve_paths(&decoded(&sent.event)));
+    let parameters = parameters.map(|parameters| {
+        let text = "The HTTP parameters have more than 100 paths, or select more than 64 KiB.";
+        let resolved = parameters.resolve_paths(&decoded(&sent.event));
+        resolved.ok_or_else(|| CallError::new("PayloadTooLarge", text, 400))
+    });
+    let parameters = parameters.transpose()?;
     let response = match service {
         "execute-api" => {
             cx.permissions

@@ -57,7 +57,7 @@ pub(crate) fn authorize<'a>(
             Some(_) | None => cx.clone(),
         };
         let is_own = home.account() == cx.account();
-        let Some(id) = id.filter(|_| !(cx.caller.is_root() && is_own)) else {
+        let Some(id) = id else {
             return cx.check_operation("secretsmanager", operation, &[]);
         };
         let secret = match documents::find(&home, id).await {

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use hearth_core::error::ErrorCode as CoreCode;
-use hearth_kit::{Context, Error, Invocation, StoredDocument, TransactionBuilder};
+use hearth_kit::{Context, Error, Invocation, StoredDocument, TransactionBuilder, WorkKind};
 
 use crate::documents::{Rotation, Secret, StoredValue, arn, change, purge};
 use crate::errors::{NO_TOKEN, invalid_parameter, invalid_request};
@@ -165,7 +165,7 @@ async fn run(
     let Some(rotation) = &secret.value.rotation else {
         return RotationOutcome::Failed;
     };
-    let secret_arn = arn(cx, secret);
+    let (cx, secret_arn) = (&cx.for_work(WorkKind::Background), arn(cx, secret));
     let invocation = Invocation {
         request: &cx.request,
         service: PRINCIPAL,

@@ -33,7 +33,12 @@ impl Client {
     /// Returns the response, or the code and message of the error.
     pub(crate) fn try_call(&self, operation: &str, input: &Value) -> Result<Value, String> {
         let members = input.as_object().unwrap().clone().into();
-        let response = run(self.service.call(&self.cx, operation, members));
+        let response = run(self.service.call(
+            &self.cx,
+            &hearth_kit::Admission::grant(),
+            operation,
+            members,
+        ));
         let response = response.map_err(|error| error.to_string())?;
         Ok(if response.json.is_empty() {
             Value::Null

@@ -358,12 +358,7 @@ impl SubscriberDelivery<'_> {
         let request = request.body(Bytes::from(body));
         let request =
             request.map_err(|error| CallError::new("InvalidEndpoint", error.to_string(), 400))?;
-        let status = self
-            .cx
-            .platform
-            .fetch(self.cx.account(), request)
-            .await?
-            .status();
+        let status = self.cx.platform.fetch(self.cx, request).await?.status();
         if status.is_success() {
             Ok(())
         } else {

@@ -1,7 +1,6 @@
 //! Policies of topics, and the check that a caller may use a topic.
 
 use hearth_aws_protocol::model::Operation;
-use hearth_core::Arn;
 use hearth_core::policy::Policy;
 use hearth_kit::{
     AccessQuery, AuthorizeFuture, Context, Error, Identity, InputMembers, KeyUse, StoredDocument,
@@ -51,8 +50,7 @@ pub(crate) fn authorize<'a>(
 ) -> AuthorizeFuture<'a> {
     Box::pin(async move {
         // `ConfirmSubscription` needs no policy check, because its token is the authorization.
-        // Neither does the root user for its own topics.
-        if cx.caller.is_root() && is_own(cx, members) || operation.name == "ConfirmSubscription" {
+        if operation.name == "ConfirmSubscription" {
             return Ok(());
         }
         let named = |member: &str| members.named.get(member).and_then(Value::as_str);
@@ -85,6 +83,14 @@ pub(crate) fn authorize<'a>(
         {
             return cx.permissions.check(&action, resource);
         }
+        // No policy can deny its own replacement to the owner's root user.
+        if operation.name == "SetTopicAttributes"
+            && named("AttributeName") == Some("Policy")
+            && cx.caller.is_root()
+            && topic.account == *cx.account()
+        {
+            return cx.permissions.check(&action, resource);
+        }
         // The topic's default policy is evaluated only for service principals. Users and roles of
         // the account must be allowed by their identity policies.
         let is_service = matches!(cx.caller.identity, Identity::Service { .. });
@@ -99,9 +105,11 @@ pub(crate) fn authorize<'a>(
             is_own: topic.account == *cx.account(),
             context: &[],
         };
-        // A root user gets here only for another account's topic, so the topic's policy must allow
-        // the request.
-        if cx.caller.is_root() && !cx.permissions.resource_policy_allows(&question) {
+        // A root user needs no identity policy, but another account's topic must allow the request.
+        if cx.caller.is_root()
+            && !question.is_own
+            && !cx.permissions.resource_policy_allows(&question)
+        {
             let text = format!(
                 "User: {} is not authorized to perform: {} on resource: {}",
                 cx.caller.arn(),
@@ -146,14 +154,6 @@ pub(crate) async fn check_key(
         };
         Error::new(code, failure.message)
     })
-}
-
-/// Whether every topic that the request names belongs to the caller's account.
-fn is_own(cx: &Context, members: &InputMembers) -> bool {
-    let mut arns = ["TopicArn", "TargetArn", "ResourceArn", "SubscriptionArn"]
-        .iter()
-        .filter_map(|member| members.named.get(*member)?.as_str());
-    arns.all(|arn| Arn::parse(arn).is_none_or(|parts| parts.account == cx.account().as_str()))
 }
 
 /// Returns a topic from the gateway's in-memory mirror, or from the store if it is too new to be

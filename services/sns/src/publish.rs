@@ -2,14 +2,16 @@
 //! its delivery is queued in the log.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either, select};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use hearth_kit::deliveries::{DeliveryAttempt, DeliveryOutcome};
-use hearth_kit::{Context, Error, StoredDocument};
+use hearth_kit::{Context, Error, StoredDocument, WorkKind};
 use hearth_traces::ServiceSegment;
 use sha2::{Digest as _, Sha256};
 
@@ -26,6 +28,8 @@ use crate::{arn, deliver, endpoints, filters, invalid, metrics, no_topic, polici
 
 /// The number of subscribers that receive a message concurrently.
 const AT_A_TIME: usize = 32;
+/// The longest time for which a delivery to a FIFO queue waits for its turn. SDKs wait a minute.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(40);
 
 /// The last sequence number of this node.
 #[derive(Debug, Default)]
@@ -195,6 +199,17 @@ impl PublishTarget {
         })
     }
 
+    /// Counts a delivery that cannot be postponed for the rate of the topic's account. The
+    /// publisher waits meanwhile.
+    async fn wait_for_turn(&self, bytes: usize) -> Result<(), Error> {
+        let background = self.home.for_work(WorkKind::Background);
+        let admission = pin!(background.admit(bytes));
+        match select(admission, pin!(self.home.platform.wait(TURN_WAIT_MAX))).await {
+            Either::Left((admission, _)) => admission.map(drop),
+            Either::Right(_) => Err(Error::new(codes::THROTTLED, "Rate exceeded")),
+        }
+    }
+
     async fn send(
         &self,
         notice: &SubscriberMessage,
@@ -212,13 +227,14 @@ impl PublishTarget {
             // because a later message must not overtake this one. After a transient failure the
             // publisher retries, and the queue deduplicates.
             Some(_) if subscription.endpoint.ends_with(".fifo") => {
+                self.wait_for_turn(delivery.payload.len()).await?;
                 let attempt = DeliveryAttempt {
                     id: notice.id.clone(),
                     to: delivery.to,
                     details: delivery.details,
                     payload: delivery.payload,
                     number: 1,
-                    age: std::time::Duration::ZERO,
+                    age: Duration::ZERO,
                 };
                 let outcome = deliver::attempt(&self.home, &attempt).await;
                 self.home.reporter("sns", name).outcome(&outcome);
@@ -231,7 +247,7 @@ impl PublishTarget {
             Some(fifo) => {
                 let id = format!("{}\n{name}\n{}", notice.topic_arn, fifo.deduplication_id);
                 let id = hex::encode(Sha256::digest(id));
-                let at_once = std::time::Duration::ZERO;
+                let at_once = Duration::ZERO;
                 self.home.enqueue_delivery_once(id, at_once, delivery).await
             }
         }

@@ -44,6 +44,12 @@ fn named_queue(cx: &Context, members: &InputMembers) -> Option<QueueRef> {
     })
 }
 
+fn sets_only_policy(operation: &Operation, members: &InputMembers) -> bool {
+    let attributes = members.named.get("Attributes").and_then(Value::as_object);
+    operation.name == "SetQueueAttributes"
+        && attributes.is_some_and(|all| all.keys().all(|name| name == "Policy"))
+}
+
 /// Checks that the caller may run an operation with these members.
 pub(crate) fn authorize<'a>(
     cx: &'a Context,
@@ -61,6 +67,14 @@ pub(crate) fn authorize<'a>(
             {
                 cx.permissions.check(&action, &address.arn(cx))
             }
+            // No policy can deny its own replacement to the owner's root user.
+            Some(address)
+                if cx.caller.is_root()
+                    && address.account == *cx.account()
+                    && sets_only_policy(operation, members) =>
+            {
+                cx.permissions.check(&action, &address.arn(cx))
+            }
             Some(address) => check_action(cx, &action, &address).await,
             None => cx.permissions.check(&action, "*"),
         }
@@ -74,9 +88,6 @@ pub(crate) async fn check_action(
     address: &QueueRef,
 ) -> Result<(), Error> {
     let is_own = address.account == *cx.account();
-    if is_own && cx.caller.is_root() {
-        return Ok(());
-    }
     let view = documents::view(cx, address).await?;
     let policy = view.as_ref().and_then(|view| view.policy.as_ref());
     let question = AccessQuery {
@@ -88,7 +99,7 @@ pub(crate) async fn check_action(
     };
     // A root user needs no identity policy. For another account's queue, however, the queue's
     // policy must allow the request.
-    if cx.caller.is_root() && !cx.permissions.resource_policy_allows(&question) {
+    if cx.caller.is_root() && !is_own && !cx.permissions.resource_policy_allows(&question) {
         let (caller, resource) = (cx.caller.arn(), question.resource);
         let text = format!(
             "User: {caller} is not authorized to perform: {action} on resource: {resource} because no resource-based policy allows the {action} action"

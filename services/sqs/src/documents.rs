@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hearth_core::policy::Policy;
 use hearth_core::store::Key;
 use hearth_kit::messages::Target;
-use hearth_kit::{Context, DocumentType, Error, StoredDocument, WatchedDocument};
+use hearth_kit::{Context, DocumentType, Error, StoredCaller, StoredDocument, WatchedDocument};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
@@ -189,6 +189,9 @@ pub(crate) struct MoveTask {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) failure: Option<String>,
     pub(crate) started_ms: u64,
+    /// The caller who started the task. It fails when that caller's credentials are revoked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) caller: Option<StoredCaller>,
     /// The time of the last progress.
     pub(crate) changed_ms: u64,
 }

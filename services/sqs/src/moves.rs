@@ -43,6 +43,8 @@ const LEASE_MS: u64 = 60_000;
 const STORED_AFTER: Duration = Duration::from_mins(1);
 /// The maximum duration of one attempt, in milliseconds.
 const ATTEMPT_MS: u64 = 20_000;
+/// The permissions that a task needs on its source.
+const SOURCE_ACTIONS: [&str; 2] = ["sqs:ReceiveMessage", "sqs:DeleteMessage"];
 
 fn no_resource(parameter: &str) -> Error {
     not_found(format!(
@@ -100,9 +102,8 @@ async fn check_start(
     if let Some(destination) = &input.destination_arn {
         sources = vec![existing_queue(cx, destination, "DestinationArn").await?];
     }
-    // Check the caller's permissions now, because the task later runs in the background without the
-    // caller's identity.
-    for action in ["sqs:ReceiveMessage", "sqs:DeleteMessage"] {
+    // The task repeats these checks, but without the caller's session policies.
+    for action in SOURCE_ACTIONS {
         check_action(cx, action, source).await?;
     }
     for target in &sources {
@@ -146,6 +147,7 @@ pub(crate) async fn start_message_move_task(
         to_move: i64::try_from(counts.map_err(from_log_error)?.visible).unwrap_or(i64::MAX),
         failure: None,
         started_ms,
+        caller: Some((&cx.caller).into()),
         changed_ms: started_ms,
     };
     let name = format!("{}/{:016x}", source.name, u64::MAX - started_ms);
@@ -316,10 +318,16 @@ async fn continue_task(cx: &Context, name: &str) -> Result<bool, Error> {
         if task.status == MoveTaskState::Cancelling {
             return record_progress(cx, name, 0, MoveTaskState::Cancelled, None).await;
         }
+        cx.check_may_continue()?;
+
         let source = QueueRef::from_arn(&task.source).ok_or_else(|| no_resource("SourceArn"))?;
         let Some(view) = documents::view(cx, &source).await? else {
             return record_progress(cx, name, 0, MoveTaskState::Failed, Some(NO_QUEUE)).await;
         };
+        if !is_allowed(cx, task, &SOURCE_ACTIONS, &source).await? {
+            return record_progress(cx, name, 0, MoveTaskState::Failed, Some(DENIED)).await;
+        }
+
         let rate = task.rate.and_then(|rate| u32::try_from(rate).ok());
         let requested = LeaseRequest {
             from: LeaseSource::Target(view.queue.target(&source)),
@@ -344,28 +352,57 @@ async fn continue_task(cx: &Context, name: &str) -> Result<bool, Error> {
             }
             return record_progress(cx, name, 0, MoveTaskState::Completed, None).await;
         }
-        let (mut moved, mut last) = (0, Ok(true));
+
+        let (mut moved, mut last) = (0, Ok(None));
         for one in &leased {
-            if matches!(last, Ok(true)) {
+            if matches!(last, Ok(None)) {
                 last = move_one(cx, one, task).await;
             }
             match last {
-                Ok(true) => moved += 1,
+                Ok(None) => moved += 1,
                 _ => release(cx, one).await,
             }
         }
         let (status, failure) = match last {
-            Ok(false) => (MoveTaskState::Failed, Some(NO_QUEUE)),
+            Ok(Some(reason)) => (MoveTaskState::Failed, Some(reason)),
             _ => (MoveTaskState::Running, None),
         };
         let is_finished = record_progress(cx, name, moved, status, failure).await?;
-        if !last? || is_finished || rate.is_some() {
+        last?;
+        if is_finished || rate.is_some() {
             return Ok(is_finished);
         }
     }
     Ok(false)
 }
 
+/// Whether the caller who started a task is still valid, and may perform these actions on a queue.
+/// Tasks of earlier versions have no stored caller, and were checked only at their start.
+async fn is_allowed(
+    cx: &Context,
+    task: &MoveTask,
+    actions: &[&str],
+    queue: &QueueRef,
+) -> Result<bool, Error> {
+    let Some(stored) = &task.caller else {
+        return Ok(true);
+    };
+    let checks = async {
+        cx.check_stored_caller(stored)?;
+        let caller = cx.resume_as(stored);
+        for action in actions {
+            check_action(&caller, action, queue).await?;
+        }
+        Ok::<_, Error>(())
+    };
+    match checks.await {
+        Err(error) if error.status().is_server_error() => Err(error),
+        checked => Ok(checked.is_ok()),
+    }
+}
+
+/// The failure reason of a task whose caller has lost its credentials or a permission.
+const DENIED: &str = "AccessDenied";
 /// The failure reason of a task whose queue does not exist.
 const NO_QUEUE: &str = "AWS.SimpleQueueService.NonExistentQueue";
 
@@ -393,25 +430,33 @@ async fn record_progress(
 }
 
 /// Moves a message to the task's destination, or to the queue that it came from. "Redriven messages
-/// are considered new messages with a new messageID and enqueueTime". Returns false if there is no
-/// such queue.
-async fn move_one(cx: &Context, leased: &QueueLease, task: &MoveTask) -> Result<bool, Error> {
+/// are considered new messages with a new messageID and enqueueTime". Returns the task's failure
+/// reason if the message cannot go there.
+async fn move_one(
+    cx: &Context,
+    leased: &QueueLease,
+    task: &MoveTask,
+) -> Result<Option<&'static str>, Error> {
     let mut details = details(leased)?;
     let source = details.source.take();
     let target = task.destination.as_deref().or(source.as_deref());
     let target = target.and_then(QueueRef::from_arn);
     let Some(target) = target else {
-        return Ok(false);
+        return Ok(Some(NO_QUEUE));
     };
     let Some(view) = documents::view(cx, &target).await? else {
-        return Ok(false);
+        return Ok(Some(NO_QUEUE));
     };
+    if !is_allowed(cx, task, &["sqs:SendMessage"], &target).await? {
+        return Ok(Some(DENIED));
+    }
+
     // The new id is derived from the task id and the old id, so that a retried move produces the
     // same message.
     details.id = derived_uuid(&format!("{} {}", task.id, details.id));
     details.sent_ms = leased.message.accepted.0.max(task.started_ms);
     forward(cx, leased, details, 0, &target, &view).await?;
-    Ok(true)
+    Ok(None)
 }
 
 /// Derives a UUID from a string.

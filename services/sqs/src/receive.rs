@@ -96,12 +96,13 @@ async fn receive(
     let mut moved = 0;
     loop {
         let passed = cx.platform.unix_ms().saturating_sub(begin);
-        let leased = match cx
-            .platform
-            .messages()
-            .lease(requested(wait_ms.saturating_sub(passed)))
-            .await
-        {
+        let request = requested(wait_ms.saturating_sub(passed));
+        let leasing = cx.platform.messages().lease(request);
+        let leased = match wait_ms {
+            0 => leasing.await,
+            _ => cx.until_interrupted(leasing).await?,
+        };
+        let leased = match leased {
             Ok(leased) => leased,
             Err(error) if error.code == ErrorCode::Throttled => {
                 return Err(Error::new(codes::OVER_LIMIT, error.message));

@@ -14,7 +14,7 @@ use hearth_kit::{
 };
 
 use crate::documents::{Activity, Encryption};
-use crate::language::data::{Failure, Payload};
+use crate::language::data::{Failure, Payload, Sources as _};
 use crate::language::run::Signal;
 use crate::model::{
     ActivityListItem, CreateActivityInput, CreateActivityOutput, DeleteActivityInput,
@@ -163,6 +163,8 @@ pub(crate) async fn enqueue(
     token: &str,
     secret: &str,
 ) -> Result<(), Error> {
+    let _admission = cx.admit(token.len()).await?;
+    let cx = &*cx.within_call();
     let activity = find(cx, arn).await?;
     activity
         .value
@@ -218,12 +220,9 @@ pub(crate) async fn poll(
             lease: LEASE,
             wait,
         };
-        let leased = cx
-            .platform
-            .messages()
-            .lease(request)
-            .await
-            .map_err(unavailable)?;
+        cx.check_may_continue()?;
+        let leasing = cx.platform.messages().lease(request);
+        let leased = cx.until_interrupted(leasing).await?.map_err(unavailable)?;
         let Some(token) = leased
             .first()
             .map(|one| String::from_utf8_lossy(&one.payload).into_owned())
@@ -250,12 +249,15 @@ pub(crate) async fn poll(
 
 /// Gives a task to a worker. Returns its input, or `None` if it no longer waits for one.
 async fn assign(cx: &Context, token: &str, worker: Option<&str>) -> Result<Option<Payload>, Error> {
-    let token = own_token(cx, token)?;
+    // Harmless: the task of another account, which earlier releases could queue, is for no worker.
+    let Ok(token) = own_token(cx, token) else {
+        return Ok(None);
+    };
     let assigned = execution::change(cx, &token.key, |execution, sources| {
         let input = execution
             .snapshot
             .run
-            .assign(&token.secret, worker, sources.0.unix_ms());
+            .assign(&token.secret, worker, sources.now_ms());
         execution.is_changed = input.is_some();
         Ok(input)
     });

@@ -23,6 +23,7 @@ use crate::documents::Machine;
 use crate::execution::{Execution, ExecutionRecord, ListEntry, Summary};
 use crate::language::history::Event;
 use crate::language::run::Status;
+use crate::memory::{self, STORED_COPIES};
 
 /// The interval at which the closed executions of a state machine are archived.
 pub(crate) const PERIOD_MS: u64 = 30_000;
@@ -35,7 +36,7 @@ const SEGMENT_BLOBS: usize = 300;
 /// A segment below this size is rewritten with the next executions, for up to a day.
 const SMALL_BYTES: usize = 256 << 10;
 /// The size of the pages of an archived history. A page above the second size has its own blob.
-const PAGE_BYTES: usize = 2 << 20;
+pub(crate) const PAGE_BYTES: usize = 2 << 20;
 const PAGE_INLINE_BYTES: usize = 256 << 10;
 /// With these, one of 100,000 lookups reads a segment in vain.
 const FILTER_BYTES_PER_KEY: usize = 3;
@@ -170,6 +171,7 @@ pub(crate) async fn find(
     key: &str,
 ) -> Result<Option<(Execution, Vec<Page<Event>>)>, Error> {
     for segment in candidates(&segments(cx, machine).await?, key) {
+        let _memory = memory::reserve(cx, STORED_COPIES * segment.value.bytes)?;
         let all: BTreeMap<String, JsonBody> = segment.value.executions.load(cx).await?;
         if let Some(found) = all.get(key) {
             let ArchivedExecution { record, pages } = found.read().map_err(unreadable)?;

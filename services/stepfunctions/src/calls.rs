@@ -13,8 +13,9 @@ use parking_lot::Mutex;
 
 use crate::documents::Workflow;
 use crate::integrations::{self, http::Exchange};
+use crate::language::data::{Failure, TASK_FAILED};
 use crate::language::expression::Identity;
-use crate::language::run::{Run, TaskResult};
+use crate::language::run::{Run, TaskResult, result_bytes};
 use crate::language::step::Call;
 
 /// The execution for which calls are made.
@@ -46,11 +47,30 @@ impl CallScope {
 pub(crate) struct Calls {
     running: FuturesUnordered<Abortable<BoxFuture<'static, (String, TaskResult)>>>,
     /// The running calls by the secrets of their tasks.
-    handles: BTreeMap<String, AbortHandle>,
+    handles: BTreeMap<String, RunningCall>,
     responses: Vec<(String, TaskResult)>,
 }
 
+struct RunningCall {
+    handle: AbortHandle,
+    bytes: usize,
+}
+
+/// Returns the memory of the outcomes of some calls.
+pub(crate) fn responses_bytes(responses: &[(String, TaskResult)]) -> usize {
+    responses
+        .iter()
+        .map(|(_, result)| result_bytes(result))
+        .sum()
+}
+
 impl Calls {
+    /// Returns the memory of the running calls and of the responses.
+    pub(crate) fn bytes(&self) -> usize {
+        self.handles.values().map(|call| call.bytes).sum::<usize>()
+            + responses_bytes(&self.responses)
+    }
+
     /// Whether no call runs, and no response waits to be taken.
     pub(crate) fn is_empty(&self) -> bool {
         self.handles.is_empty() && self.responses.is_empty()
@@ -65,18 +85,22 @@ impl Calls {
         let open: BTreeSet<String> = run.calls().into_iter().map(|(secret, _)| secret).collect();
         self.handles
             .extract_if(.., |secret, _| !open.contains(secret))
-            .for_each(|(_, handle)| handle.abort());
+            .for_each(|(_, call)| call.handle.abort());
         for call in new.into_iter().filter(|call| open.contains(&call.secret)) {
             let (cx, scope, secret) = (cx.clone(), scope.clone(), call.secret.clone());
+            let (owner, name, bytes) = (cx.clone(), secret.clone(), call.bytes);
             let calling = async move {
-                let result = integrations::call(&cx, &scope, &call).await;
-                (call.secret, result)
+                // Each call parses and converts its data, and an execution may have thousands.
+                let work = Box::pin(async move { integrations::call(&cx, &scope, &call).await });
+                let result = owner.run_task(work).await;
+                let failed = |error: hearth_kit::Error| Failure::new(TASK_FAILED, error.message());
+                (name, result.map_err(failed).flatten())
             };
             // Attempts of a commit can repeat the call of an activity or a Map Run.
             self.handles.entry(secret).or_insert_with(|| {
                 let (calling, handle) = abortable(calling.boxed());
                 self.running.push(calling);
-                handle
+                RunningCall { handle, bytes }
             });
         }
     }

@@ -1,20 +1,22 @@
 //! The documents of state machines and activities, and the cache of parsed definitions.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use hearth_core::bounded::cache::{Cache, Weighter};
 use hearth_core::store::Blob;
 use hearth_kit::durable::Content;
-use hearth_kit::{Context, DocumentType, Error, KeyUse, StoredDocument};
+use hearth_kit::{Context, DocumentType, Error, KeyUse, Reservation, StoredDocument};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::language::definition::Definition;
-use crate::language::parse::{Diagnostic, parse};
+use crate::language::parse::{Diagnostic, PARSING_FACTOR, parse};
+use crate::memory::{self, Loads};
 use crate::model::{EncryptionConfiguration, LoggingConfiguration, codes};
 use crate::names;
 
-/// The size of the definitions that a gateway caches, as text. Parsed, they take some 20 times more.
-const CACHED_BYTES: usize = 8 << 20;
+/// The memory of the definitions that a gateway caches.
+const CACHED_BYTES: usize = 128 << 20;
 
 /// A state machine. Its document has its name and its tags.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -230,18 +232,20 @@ pub(crate) struct Workflow {
     pub(crate) revision: Revision,
     pub(crate) text: String,
     pub(crate) definition: Definition,
+    /// The reservation that the running executions share.
+    pub(crate) memory: Mutex<Weak<Reservation>>,
 }
 
 /// The node component with the workflows that were used recently. A revision never changes.
 #[derive(Debug, Default)]
-pub(crate) struct WorkflowCache(Cache<String, Arc<Workflow>, CACHED_BYTES, TextWeighter>);
+pub(crate) struct WorkflowCache(Cache<String, Arc<Workflow>, CACHED_BYTES, BytesWeighter>);
 
 #[derive(Clone, Default)]
-struct TextWeighter;
+struct BytesWeighter;
 
-impl Weighter<String, Arc<Workflow>> for TextWeighter {
+impl Weighter<String, Arc<Workflow>> for BytesWeighter {
     fn weight(&self, key: &String, workflow: &Arc<Workflow>) -> u64 {
-        (key.len() + workflow.text.len()) as u64
+        (key.len() + workflow.bytes()) as u64
     }
 }
 
@@ -257,6 +261,10 @@ impl Workflow {
             format!("{machine}:{revision_id}"),
         );
         let key = format!("{}/{name}", cx.account());
+        if let Some(workflow) = cache.get(&key) {
+            return Ok(workflow);
+        }
+        let _turn = Loads::turn(cx).await;
         if let Some(workflow) = cache.get(&key) {
             return Ok(workflow);
         }
@@ -278,9 +286,25 @@ impl Workflow {
             revision,
             text,
             definition,
+            memory: Mutex::default(),
         });
         cache.insert(key, Arc::clone(&workflow));
         Ok(workflow)
+    }
+
+    fn bytes(&self) -> usize {
+        self.text.len() + self.definition.bytes
+    }
+
+    /// Reserves the memory of the definition, for an execution that keeps it from being evicted.
+    pub(crate) fn reserve(&self, cx: &Context) -> Result<Arc<Reservation>, Error> {
+        let mut shared = self.memory.lock();
+        if let Some(reservation) = shared.upgrade() {
+            return Ok(reservation);
+        }
+        let reservation = Arc::new(memory::reserve(cx, self.bytes())?);
+        *shared = Arc::downgrade(&reservation);
+        Ok(reservation)
     }
 
     pub(crate) fn settings(&self) -> &Settings {
@@ -307,8 +331,12 @@ pub(crate) async fn parse_definition(
     text: &str,
     is_express: bool,
 ) -> Result<Result<Definition, Vec<Diagnostic>>, Error> {
-    let text = text.to_owned();
-    cx.compute(move || parse(&text, is_express)).await
+    let (text, mut reservation) = (text.to_owned(), cx.reservation());
+    let parsing = move || {
+        memory::grow_to(&mut reservation, PARSING_FACTOR * text.len())?;
+        Ok(parse(&text, is_express))
+    };
+    cx.compute(parsing).await?
 }
 
 pub(crate) fn invalid_definition(diagnostics: &[Diagnostic]) -> Error {

@@ -13,15 +13,16 @@ use hearth_kit::consumer::DeliveryOutcome;
 use hearth_kit::durable::jobs::{JobDrain, Work as _};
 use hearth_kit::durable::{self, ChangeError};
 use hearth_kit::timers::HORIZON;
-use hearth_kit::{Context, Error};
+use hearth_kit::{Context, Error, Reservation};
 use parking_lot::Mutex;
 
-use crate::calls::{CallScope, Calls};
-use crate::execution::{self, Execution, ExecutionRecord, NodeSources};
+use crate::calls::{CallScope, Calls, responses_bytes};
+use crate::execution::{self, Execution, ExecutionRecord};
 use crate::jobs::{self, PAUSE, Wakeup, WorkflowJob};
-use crate::language::data::Failure;
+use crate::language::data::{Failure, Sources as _};
 use crate::language::run::{Child, Signal, TaskResult};
 use crate::language::step::{Call, StepOutput};
+use crate::memory::{self, NodeSources, STORED_COPIES};
 use crate::names::{self, TaskToken};
 use crate::{archive, executions, map_run, telemetry};
 
@@ -50,7 +51,7 @@ impl News {
         sources: &NodeSources,
         unconfirmed: &BTreeSet<String>,
     ) -> StepOutput {
-        let (run, now_ms) = (&mut execution.snapshot.run, sources.0.unix_ms());
+        let (run, now_ms) = (&mut execution.snapshot.run, sources.now_ms());
         if !self.has_committed {
             run.lose_calls(job, unconfirmed);
         }
@@ -68,89 +69,134 @@ impl News {
     }
 }
 
-/// Applies news and one step to an execution. `unconfirmed` collects the calls of all attempts,
-/// because an attempt that reports an error may have been committed.
-async fn commit(
-    cx: &Context,
-    job: &str,
-    key: &str,
-    news: &News,
-    unconfirmed: &Mutex<Vec<Call>>,
-) -> Result<(Execution, StepOutput), ChangeError> {
-    durable::change(cx, key, |mut execution: Execution, _| {
-        let (news, job, sources) = (
-            news.clone(),
-            job.to_owned(),
-            NodeSources(Arc::clone(&cx.platform)),
-        );
-        let secrets = unconfirmed
+/// One attempt of a job.
+struct Driver<'a> {
+    cx: &'a Context,
+    job: &'a str,
+    key: &'a str,
+    sources: Arc<NodeSources>,
+    /// The calls of all attempts of a commit, because one that reports an error may have succeeded.
+    unconfirmed: Mutex<Vec<Call>>,
+}
+
+/// The results of a committed step.
+struct StepResult {
+    output: StepOutput,
+    _definition: Arc<Reservation>,
+}
+
+impl Driver<'_> {
+    /// Applies news and one step to an execution. `call_bytes` is the memory of its running calls.
+    async fn commit(
+        &self,
+        news: &News,
+        call_bytes: usize,
+    ) -> Result<(Execution, StepResult), ChangeError> {
+        let other_bytes = call_bytes + responses_bytes(&news.responses);
+        let committed = durable::change(self.cx, self.key, |execution: Execution, _| {
+            Box::pin(self.step(execution, news.clone(), other_bytes))
+        });
+        let committed = committed.await;
+        if committed.is_err() {
+            self.sources.settle(other_bytes);
+        }
+        committed
+    }
+
+    /// Computes the next state of an execution, with the memory to store it and to make its calls.
+    async fn step(
+        &self,
+        mut execution: Execution,
+        news: News,
+        other_bytes: usize,
+    ) -> Result<(Execution, StepResult), Error> {
+        let needed = move |execution: &Execution| other_bytes + STORED_COPIES * execution.bytes();
+        let definition = execution.workflow.reserve(self.cx)?;
+        execution.memory = None;
+        self.sources.hold(needed(&execution))?;
+        let (job, sources) = (self.job.to_owned(), Arc::clone(&self.sources));
+        let secrets = self
+            .unconfirmed
             .lock()
             .iter()
             .map(|call| call.secret.clone())
             .collect();
-        Box::pin(async move {
-            let is_costly = execution.workflow.definition.is_costly;
-            let step = move || {
-                let output = news.apply(&mut execution, &job, &sources, &secrets);
-                (execution, output)
+        let step = move || {
+            let output = news.apply(&mut execution, &job, &sources, &secrets);
+            let held = sources.hold(needed(&execution) + output.bytes());
+            held.map(|()| (execution, output))
+        };
+        let (execution, mut output) = self.cx.compute(step).await??;
+        self.unconfirmed.lock().append(&mut output.calls);
+        let committed = StepResult {
+            output,
+            _definition: definition,
+        };
+        Ok((execution, committed))
+    }
+
+    /// Repeats a commit until it succeeds, as long as the job has calls or results that would be lost.
+    /// Returns `None` if the execution is gone.
+    async fn commit_or_wait(
+        &self,
+        news: &mut News,
+        calls: &mut Calls,
+    ) -> Result<Option<(Execution, StepResult)>, Error> {
+        let mut failures = 0;
+        loop {
+            news.is_draining = JobDrain::is_draining(self.cx);
+            news.responses.extend(calls.take_responses());
+            let committing = self.commit(news, calls.bytes());
+            let error = match calls.alongside(committing).await {
+                Ok(committed) => return Ok(Some(committed)),
+                Err(ChangeError::NotFound) => return Ok(None),
+                Err(ChangeError::Rejection(error) | ChangeError::Store(error)) => error,
             };
-            let (execution, mut output) = if is_costly {
-                cx.compute(step).await?
-            } else {
-                step()
-            };
-            unconfirmed.lock().append(&mut output.calls);
-            Ok((execution, output))
-        })
-    })
-    .await
+            let has_nothing =
+                calls.is_empty() && news.responses.is_empty() && self.unconfirmed.lock().is_empty();
+            if has_nothing || failures >= FAILURES_MAX {
+                return Err(error);
+            }
+            // Memory becomes free as the account's calls end, and they all have a time limit.
+            if !memory::is_throttled(&error) {
+                failures += 1;
+                tracing::info!(%error, "a step of an execution was not stored, and is repeated");
+            }
+            calls.alongside(self.cx.platform.wait(PAUSE)).await;
+        }
+    }
 }
 
 /// Drives an execution until it has no call in progress and nothing to do.
 pub(crate) async fn run(cx: &Context, job: &str, key: &str) -> Result<DeliveryOutcome, Error> {
-    let (mut calls, mut news, unconfirmed, mut failures) =
-        (Calls::default(), News::default(), Mutex::default(), 0);
-    let _hold = JobDrain::hold(cx);
+    let driver = Driver {
+        cx,
+        job,
+        key,
+        sources: Arc::new(NodeSources::new(cx)),
+        unconfirmed: Mutex::default(),
+    };
+    let (mut calls, mut news, _hold) = (Calls::default(), News::default(), JobDrain::hold(cx));
     loop {
-        let is_draining = JobDrain::is_draining(cx);
-        news.is_draining = is_draining;
-        news.responses.extend(calls.take_responses());
-        let (execution, output) = match calls
-            .alongside(commit(cx, job, key, &news, &unconfirmed))
-            .await
-        {
-            Ok(committed) => committed,
-            Err(ChangeError::NotFound) => return Ok(DeliveryOutcome::Done),
-            Err(ChangeError::Rejection(error) | ChangeError::Store(error)) => {
-                failures += 1;
-                let has_nothing =
-                    calls.is_empty() && news.responses.is_empty() && unconfirmed.lock().is_empty();
-                if has_nothing || failures > FAILURES_MAX {
-                    return Err(error);
-                }
-                tracing::info!(%error, "a step of an execution was not stored, and is repeated");
-                calls.alongside(cx.platform.wait(PAUSE)).await;
-                continue;
-            }
+        let Some((execution, committed)) = driver.commit_or_wait(&mut news, &mut calls).await?
+        else {
+            return Ok(DeliveryOutcome::Done);
         };
-        (news, failures) = (
-            News {
-                has_committed: true,
-                ..News::default()
-            },
-            0,
-        );
+        let (is_draining, output) = (news.is_draining, committed.output);
+        news = News {
+            has_committed: true,
+            ..News::default()
+        };
         let scope = CallScope::new(
             &execution.workflow,
             &execution.identity,
             execution.record.trace_header.as_deref(),
         );
-        calls.update(
-            cx,
-            &scope,
-            &execution.snapshot.run,
-            std::mem::take(&mut *unconfirmed.lock()),
-        );
+        let confirmed = std::mem::take(&mut *driver.unconfirmed.lock());
+        calls.update(cx, &scope, &execution.snapshot.run, confirmed);
+        driver
+            .sources
+            .settle(execution.bytes() + output.bytes() + calls.bytes());
         calls.alongside(after_commit(cx, &execution, &output)).await;
         if execution.has_follow_up() {
             if let Err(error) = calls.alongside(follow_up(cx, &execution, &mut news)).await {
@@ -298,7 +344,7 @@ pub(crate) async fn signal(
             execution
                 .snapshot
                 .run
-                .signal(&token.secret, signal, sources.0.unix_ms());
+                .signal(&token.secret, signal, sources.now_ms());
         Ok(execution.is_changed)
     });
     let Some((execution, is_accepted)) = changed.await? else {

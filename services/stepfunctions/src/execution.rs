@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use hearth_core::store::Blob;
 use hearth_kit::durable::journal::{self, Page};
 use hearth_kit::durable::{self, ChangeError, Content, INLINE_MAX_BYTES};
-use hearth_kit::{Context, DocumentType, Error, NewDocument, Platform, TransactionBuilder};
+use hearth_kit::{Context, DocumentType, Error, NewDocument, Reservation, TransactionBuilder};
 use serde::{Deserialize, Serialize};
 
 use crate::documents::Workflow;
@@ -22,6 +22,7 @@ use crate::language::history::Event;
 use crate::language::run::{Run, Status};
 use crate::language::step::{Interpreter, StepOutput};
 use crate::map_run::{ChildResult, ChildSlot};
+use crate::memory::{self, Loads, NodeSources, STORED_COPIES};
 use crate::names::{self, TaskToken};
 use crate::versions::Selection;
 
@@ -205,27 +206,8 @@ pub(crate) struct Execution {
     listed: Option<Summary>,
     /// Whether anything has changed since the execution was read or stored.
     pub(crate) is_changed: bool,
-}
-
-/// The clock, the random numbers and the JSONata evaluator of a node.
-pub(crate) struct NodeSources(pub(crate) Arc<dyn Platform>);
-
-impl Sources for NodeSources {
-    fn now_ms(&self) -> u64 {
-        self.0.unix_ms()
-    }
-
-    fn fill_random(&self, buffer: &mut [u8]) {
-        self.0.fill_random(buffer);
-    }
-
-    fn evaluate_jsonata(&self, request: &str) -> Result<String, String> {
-        match self.0.parts().get::<crate::JsonataRunner>() {
-            Some(runner) => runner.0(request),
-            None if cfg!(test) => Ok(crate::evaluate_jsonata(request)),
-            None => Err("This node evaluates no expressions".to_owned()),
-        }
-    }
+    /// The memory of a large state that was just read. The cache has a limit of its own.
+    pub(crate) memory: Option<Arc<Reservation>>,
 }
 
 impl Execution {
@@ -258,6 +240,7 @@ impl Execution {
             workflow,
             listed: None,
             is_changed: false,
+            memory: None,
         }
     }
 
@@ -270,10 +253,23 @@ impl Execution {
         let workflow = Workflow::load(cx, names::machine_of(key), &record.revision).await?;
         let input = record.input.clone().load(cx).await?;
         // The state is in the snapshot until the next change is stored.
-        let snapshot = std::mem::replace(&mut record.state, Snapshot::placeholder(&input))
-            .load(cx)
-            .await?;
-        Ok(Self::new(cx, key, record, snapshot, input, workflow))
+        let state = std::mem::replace(&mut record.state, Snapshot::placeholder(&input));
+        let turn = match state {
+            Content::Blob(_) => Some(Loads::turn(cx).await),
+            Content::Inline(_) => None,
+        };
+        let mut execution = Self::new(cx, key, record, state.load(cx).await?, input, workflow);
+        if turn.is_some() {
+            let reservation = memory::reserve(cx, STORED_COPIES * execution.bytes())?;
+            execution.memory = Some(Arc::new(reservation));
+        }
+        Ok(execution)
+    }
+
+    /// Returns the approximate memory, without the definition.
+    pub(crate) fn bytes(&self) -> usize {
+        let tail: usize = self.snapshot.tail.iter().map(Event::memory_bytes).sum();
+        self.snapshot.run.bytes() + tail + self.identity.input.len()
     }
 
     /// Applies the interpreter to the run, and adds the new events to the history.
@@ -405,6 +401,7 @@ impl durable::Execution for Execution {
         key: &str,
         plan: &mut TransactionBuilder,
     ) -> Result<bool, Error> {
+        let _memory = self.memory.take();
         if !std::mem::take(&mut self.is_changed) {
             return Ok(false);
         }
@@ -438,9 +435,7 @@ impl durable::Execution for Execution {
     }
 
     fn cache_bytes(&self) -> Option<usize> {
-        let tail: usize = self.snapshot.tail.iter().map(Event::bytes).sum();
-        self.due_ms()
-            .map(|_| self.snapshot.run.bytes() + 4 * tail + self.identity.input.len())
+        self.due_ms().map(|_| self.bytes())
     }
 }
 
@@ -451,7 +446,7 @@ pub(crate) async fn change<T: Send + 'static>(
     key: &str,
     mut decide: impl FnMut(&mut Execution, &NodeSources) -> Result<T, Error> + Send,
 ) -> Result<Option<(Execution, T)>, Error> {
-    let sources = NodeSources(Arc::clone(&cx.platform));
+    let sources = NodeSources::new(cx);
     let changed = durable::change(cx, key, |mut execution: Execution, _| {
         let decided = decide(&mut execution, &sources);
         Box::pin(ready(decided.map(|decided| (execution, decided))))

@@ -11,15 +11,14 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::documents::{Machine, Workflow};
-use crate::execution::{
-    self, Execution, ExecutionRecord, NodeSources, Snapshot, StartRequest, Summary,
-};
-use crate::language::data::{Failure, PAYLOAD_MAX_BYTES, Payload, TASK_FAILED};
+use crate::execution::{self, Execution, ExecutionRecord, Snapshot, StartRequest, Summary};
+use crate::language::data::{Failure, PAYLOAD_MAX_BYTES, Payload, Sources as _, TASK_FAILED};
 use crate::language::definition::StateKind;
 use crate::language::expression::Identity;
 use crate::language::history::Event;
 use crate::language::run::{self, Outcome, Run, Status, TaskResult};
 use crate::language::step::{EVENTS_MAX, StepOutput};
+use crate::memory::{self, NodeSources, STORED_COPIES};
 use crate::model::{
     CloudWatchEventsExecutionDataDetails, DescribeExecutionInput, DescribeExecutionOutput,
     DescribeStateMachineForExecutionInput, DescribeStateMachineForExecutionOutput,
@@ -126,7 +125,7 @@ pub(crate) async fn create(
     cx: &Context,
     start: &PreparedStart,
 ) -> Result<(Execution, bool), Error> {
-    let (key, sources) = (&start.request.key, NodeSources(Arc::clone(&cx.platform)));
+    let (key, sources) = (&start.request.key, NodeSources::new(cx));
     let mut machine = start.machine.clone();
     for mut plan in cx.attempts() {
         // The state machine's revision shows that it is not deleted, and that its archive is as read.
@@ -552,7 +551,7 @@ pub(crate) async fn resume(
     token: Option<&str>,
     child: Option<&PreparedStart>,
 ) -> Result<Summary, Error> {
-    let sources = NodeSources(Arc::clone(&cx.platform));
+    let sources = NodeSources::new(cx);
     let key = names::resource(cx, "execution", arn)?;
     for mut plan in cx.attempts() {
         // Rewriting the state machine keeps the archiver from storing the execution as it was.
@@ -603,7 +602,7 @@ fn apply_redrive(
     token: Option<&str>,
     child: Option<&PreparedStart>,
 ) -> StepOutput {
-    let (now_ms, summary) = (sources.0.unix_ms(), &mut execution.record.summary);
+    let (now_ms, summary) = (sources.now_ms(), &mut execution.record.summary);
     summary.redrive = Some((summary.redrive.map_or(1, |(count, _)| count + 1), now_ms));
     (summary.slot, execution.identity.redrive) = (
         child.and_then(|child| child.request.slot()),
@@ -702,7 +701,14 @@ pub(crate) async fn history(
         limit(input.max_results)
     };
     let (mut events, mut bytes, mut last) = (Vec::new(), 0, 0);
+    let mut reservation = cx.reservation();
     for page in pages {
+        if page.entries.blob().is_some() {
+            memory::grow_to(
+                &mut reservation,
+                STORED_COPIES * (bytes + archive::PAGE_BYTES),
+            )?;
+        }
         let mut entries = page.entries.load(cx).await?;
         if is_reversed {
             entries.reverse();

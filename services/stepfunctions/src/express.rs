@@ -9,24 +9,24 @@ use bytes::Bytes;
 use hearth_core::ids::AccountId;
 use hearth_kit::consumer::DeliveryOutcome;
 use hearth_kit::durable::jobs::{Job, JobDrain, Work};
-use hearth_kit::{Context, Error};
+use hearth_kit::{Context, Error, WorkKind};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::calls::{CallScope, Calls};
+use crate::calls::{CallScope, Calls, responses_bytes};
 use crate::documents::Workflow;
-use crate::execution::{NodeSources, StartRequest};
-use crate::jobs::{self, PAUSE};
-use crate::language::data::{Failure, Payload, TASK_FAILED};
+use crate::execution::StartRequest;
+use crate::language::data::{Failure, Fault, Payload, Sources as _, TASK_FAILED};
 use crate::language::expression::Identity;
-use crate::language::run::{self, Outcome, Run, Signal};
+use crate::language::run::{self, Outcome, Run, Signal, Status, TaskResult};
 use crate::language::step::{EVENTS_MAX, Interpreter, StepOutput};
+use crate::memory::{self, NodeSources};
 use crate::model::{
     BillingDetails, DescribeExecutionOutput, StartSyncExecutionInput, StartSyncExecutionOutput,
     codes,
 };
-use crate::{drive, executions, names, telemetry};
+use crate::{drive, executions, jobs, names, telemetry};
 
 /// The pause between the steps of an execution with more events than a Standard one may have. It
 /// keeps an endless loop from using a core for five minutes.
@@ -35,6 +35,15 @@ const LOOP_PAUSE: Duration = Duration::from_millis(50);
 const REPORT_MS: u64 = 1_000;
 const REPORT_EVENTS: usize = 100;
 const REPORT_BYTES: usize = 1 << 20;
+/// An execution starts only if this much memory is free besides that for its input, so that the
+/// running ones have room for their steps.
+const START_ROOM_BYTES: usize = 8 << 20;
+/// The pause before a step that had no memory is repeated. It doubles up to three times, because a
+/// repetition costs as much CPU time as the step.
+const MEMORY_PAUSE: Duration = Duration::from_millis(250);
+/// The number of such pauses after which an execution without calls fails. It cannot release its
+/// memory otherwise, and the others may be waiting for it.
+const MEMORY_PAUSES_MAX: u32 = 7;
 
 /// A task that runs a workflow synchronously does so on its own stack. These limits of the depth, and of
 /// the number for each account and gateway, are Hearth's own.
@@ -101,9 +110,7 @@ impl Work for ExpressJob {
             }
             Ok(outcome)
         };
-        finishing
-            .await
-            .unwrap_or_else(|error| DeliveryOutcome::interrupted(PAUSE, error))
+        finishing.await.unwrap_or_else(jobs::repeat)
     }
 }
 
@@ -165,7 +172,7 @@ async fn execute(
         input,
         run::deadline_ms(definition, true, identity.start_ms),
     );
-    let sources = NodeSources(Arc::clone(&cx.platform));
+    let sources = NodeSources::new(cx);
     let started = Interpreter {
         definition,
         identity,
@@ -185,42 +192,103 @@ async fn execute(
     ))
 }
 
+/// The parts of an execution that its steps need.
+#[derive(Clone)]
+struct Stepper {
+    scope: Arc<CallScope>,
+    sources: Arc<NodeSources>,
+}
+
+impl Stepper {
+    fn interpreter(&self) -> Interpreter<'_> {
+        Interpreter {
+            definition: &self.scope.workflow.definition,
+            identity: &self.scope.identity,
+            sources: &*self.sources,
+            job: "",
+        }
+    }
+
+    /// Returns the memory of a run. Its job or its request has another copy of the input.
+    fn bytes(&self, run: &Run) -> usize {
+        run.bytes() + 2 * self.scope.identity.input.len()
+    }
+
+    /// Applies responses and one step to a run. Without the memory for it, the step has no effect and
+    /// no output. `other_bytes` is the memory of the calls and the unreported events.
+    fn step(
+        &self,
+        run: &mut Run,
+        responses: Vec<(String, TaskResult)>,
+        other_bytes: usize,
+    ) -> Option<StepOutput> {
+        for (secret, result) in responses {
+            run.signal(&secret, &Signal::Response(result), self.sources.now_ms());
+        }
+        let mut next = run.clone();
+        let output = self.interpreter().step(&mut next);
+        let bytes = match next.outcome {
+            Some(_) => 0,
+            None => self.bytes(&next) + output.bytes(),
+        };
+        // Harmless: `None` stands for the lack of memory.
+        self.sources.hold(other_bytes + bytes).ok()?;
+        *run = next;
+        Some(output)
+    }
+}
+
 /// Runs steps and calls until a run has ended. `unreported` has its first events, or is `None` for a
 /// test, which has no logs and metrics.
+///
+/// # Errors
+/// The account has no memory for the first step. Nothing has happened then.
 pub(crate) async fn complete(
     cx: &Context,
     scope: &CallScope,
     mut run: Run,
     mut unreported: Option<StepOutput>,
 ) -> Result<(Run, Outcome), Error> {
-    let (_place, mut inner) = (NestedRuns::enter(cx)?, cx.clone());
+    let (_place, mut inner) = (NestedRuns::enter(cx)?, cx.for_work(WorkKind::Background));
     inner.request.nesting += 1;
     let (cx, mut calls, shared) = (&inner, Calls::default(), Arc::new(scope.clone()));
+    let stepper = Stepper {
+        scope: Arc::clone(&shared),
+        sources: Arc::new(NodeSources::new(cx)),
+    };
+    let _definition = scope.workflow.reserve(cx)?;
+    stepper
+        .sources
+        .hold(START_ROOM_BYTES + 3 * scope.identity.input.parsed_bytes())?;
+    let (mut has_started, mut pauses) = (false, 0);
     loop {
-        let (scope, sources, responses) = (
-            Arc::clone(&shared),
-            NodeSources(Arc::clone(&cx.platform)),
-            calls.take_responses(),
-        );
-        let step = move || {
-            for (secret, result) in responses {
-                run.signal(&secret, &Signal::Response(result), sources.0.unix_ms());
+        cx.check_may_continue()?;
+        let other_bytes = unreported.as_ref().map_or(0, StepOutput::bytes);
+        let (own, responses) = (stepper.clone(), calls.take_responses());
+        let other_bytes = other_bytes + calls.bytes();
+        stepper
+            .sources
+            .settle(stepper.bytes(&run) + other_bytes + responses_bytes(&responses));
+        let step = move || (own.step(&mut run, responses, other_bytes), run);
+        let output;
+        (output, run) = calls.alongside(cx.compute(step)).await?;
+        let mut output = match output {
+            Some(output) => output,
+            None if !has_started => return Err(memory::exhausted()),
+            None if pauses >= MEMORY_PAUSES_MAX => {
+                let failure = Fault::no_memory().into_failure("");
+                stepper
+                    .interpreter()
+                    .stop(&mut run, Status::Failed, failure)
             }
-            let interpreter = Interpreter {
-                definition: &scope.workflow.definition,
-                identity: &scope.identity,
-                sources: &sources,
-                job: "",
-            };
-            let output = interpreter.step(&mut run);
-            (run, output)
+            None => {
+                let pause = MEMORY_PAUSE * (1 << pauses.min(3));
+                pauses += u32::from(calls.is_empty());
+                calls.alongside(cx.platform.wait(pause)).await;
+                continue;
+            }
         };
-        let mut output;
-        (run, output) = if shared.workflow.definition.is_costly {
-            calls.alongside(cx.compute(step)).await?
-        } else {
-            step()
-        };
+        (has_started, pauses) = (true, 0);
         calls.update(cx, &shared, &run, std::mem::take(&mut output.calls));
         let mut delay = cx.timer_delay(run.due_ms().unwrap_or(0));
         if let Some(unreported) = &mut unreported {
@@ -233,31 +301,19 @@ pub(crate) async fn complete(
                 || events.iter().map(|event| event.bytes()).sum::<usize>() >= REPORT_BYTES;
             if run.outcome.is_some() || is_old || is_large || (calls.is_empty() && !delay.is_zero())
             {
-                calls
-                    .alongside(telemetry::report(
-                        cx,
-                        &shared,
-                        &run,
-                        &std::mem::take(unreported),
-                        None,
-                    ))
-                    .await;
+                let events = std::mem::take(unreported);
+                let reporting = telemetry::report(cx, &shared, &run, &events, None);
+                calls.alongside(reporting).await;
                 delay = cx.timer_delay(run.due_ms().unwrap_or(0));
             }
         }
         if let Some(outcome) = run.outcome.clone() {
             return Ok((run, outcome));
         }
-        calls
-            .wait(
-                cx,
-                if run.events > EVENTS_MAX {
-                    delay.max(LOOP_PAUSE)
-                } else {
-                    delay
-                },
-            )
-            .await;
+        if run.events > EVENTS_MAX {
+            delay = delay.max(LOOP_PAUSE);
+        }
+        calls.wait(cx, delay).await;
     }
 }
 

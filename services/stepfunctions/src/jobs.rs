@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::documents::Machine;
 use crate::execution::ListEntry;
 use crate::map_run::MapRun;
-use crate::{archive, drive, map_driver, names, purge};
+use crate::{archive, drive, map_driver, memory, names, purge};
 
 /// The delay after a failure of the cluster.
 pub(crate) const PAUSE: Duration = Duration::from_secs(1);
@@ -56,7 +56,16 @@ impl Work for WorkflowJob {
                 .await
                 .map(again_if),
         };
-        done.unwrap_or_else(|error| DeliveryOutcome::interrupted(PAUSE, error))
+        done.unwrap_or_else(repeat)
+    }
+}
+
+/// Returns the outcome of a job that the cluster has failed, or that must wait for memory.
+pub(crate) fn repeat(error: Error) -> DeliveryOutcome {
+    if memory::is_throttled(&error) {
+        DeliveryOutcome::Again { after: PAUSE }
+    } else {
+        DeliveryOutcome::interrupted(PAUSE, error)
     }
 }
 

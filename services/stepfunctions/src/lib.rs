@@ -7,6 +7,7 @@
 //!   handlers. `documents` and `execution` have the stored types, and `names` the ARNs.
 //! - `drive` runs Standard executions on the kit's durable engine, and `express` runs the others in
 //!   memory. Both make their `calls` through `integrations`, and report to `telemetry`.
+//! - `memory` charges all of them to their account.
 //! - `jobs` has the work in the message log: `drive`, `map_driver`, `archive` and `purge`.
 
 mod activities;
@@ -25,6 +26,7 @@ mod listing;
 mod machines;
 mod map_driver;
 mod map_run;
+mod memory;
 pub mod model;
 mod names;
 mod purge;
@@ -39,6 +41,7 @@ use std::sync::LazyLock;
 use futures::FutureExt as _;
 use hearth_aws_protocol::model::{Model, Operation};
 use hearth_core::Arn;
+use hearth_core::ids::AccountId;
 use hearth_kit::durable::{ExecutionStore, jobs::work};
 use hearth_kit::{
     AccessQuery, ArnScope, Context, Error, InputMembers, KeyedGuard, KeyedLocks, Service, TagError,
@@ -64,13 +67,13 @@ const TAGS: TagRules = TagRules::new(|error| match error {
     _ => Error::validation(error.to_string()),
 });
 
-/// The node component that passes requests to [`evaluate_jsonata`] in a process with limits. It blocks,
-/// and its error is the message for an exceeded limit.
+/// The node component that passes an account's requests to [`evaluate_jsonata`] in a process with limits.
+/// It blocks, and its error is the message for an exceeded limit.
 #[derive(derive_more::Debug)]
 #[debug("JsonataRunner")]
 pub struct JsonataRunner(pub Box<RunJsonata>);
 
-type RunJsonata = dyn Fn(&str) -> Result<String, String> + Send + Sync;
+type RunJsonata = dyn Fn(&AccountId, &str) -> Result<String, String> + Send + Sync;
 
 /// Returns the service with its operations and their handlers.
 pub fn service() -> Service {
@@ -139,6 +142,7 @@ fn with_engine(service: Service) -> Service {
         .with_component::<archive::SegmentCache>()
         .with_component::<jobs::SharedJobs>()
         .with_component::<Turns>()
+        .with_component::<memory::Loads>()
         .with_component::<express::NestedRuns>()
         .with_timers::<jobs::Wakeup>()
         .with_timers::<execution::ListEntry<false>>()

@@ -7,14 +7,15 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use hearth_kit::consumer::DeliveryOutcome;
 use hearth_kit::durable::Content;
 use hearth_kit::durable::journal::{self, Page};
-use hearth_kit::{CallError, Context, Error, StoredDocument};
+use hearth_kit::{CallError, Context, Error, Reservation, StoredDocument};
 use serde_json::{Value, json};
 
 use crate::documents::{Machine, Workflow};
-use crate::execution::{NodeSources, StartRequest};
+use crate::execution::StartRequest;
 use crate::executions::{self, PreparedStart};
-use crate::integrations::{self, reader::Reader, s3};
-use crate::language::data::{Failure, Fault, Payload};
+use crate::integrations::reader::{ReadError, Reader};
+use crate::integrations::{self, s3};
+use crate::language::data::{Failure, Fault, Payload, Sources as _};
 use crate::language::definition::{
     DistributedMap, MapState, ResultWriter, State, StateKind, Transformation,
 };
@@ -24,6 +25,7 @@ use crate::language::items::{
 use crate::language::parse::ITEMS_MAX;
 use crate::language::run::{Status, TaskResult};
 use crate::map_run::{self, ChildResult, ChildSlot, Count, MapRun, ResultEntry};
+use crate::memory::{self, Loads, NodeSources, STORED_COPIES};
 use crate::model::codes;
 use crate::names::{self, task_request_id};
 use crate::versions::Selection;
@@ -44,20 +46,31 @@ const ITEMS_PAGE_BYTES: usize = 128 << 10;
 const RESULTS_PAGE_BYTES: usize = 32 << 10;
 /// The size from which a file of results is written.
 const FILE_BYTES: usize = 8 << 20;
+/// The memory of a job's pages of items and results, and of the documents that it reads.
+const JOB_BYTES: usize = 4 << 20;
 
 /// The parts of a Map Run that do not change.
 struct Plan {
     workflow: Arc<Workflow>,
     request: MapRunRequest,
+    _definition: Arc<Reservation>,
+    _memory: Reservation,
 }
 
 impl Plan {
     async fn load(cx: &Context, run: &StoredDocument<MapRun>) -> Result<Arc<Self>, Error> {
         let workflow =
             Workflow::load(cx, names::machine_of(&run.name), &run.value.revision).await?;
+        let (definition, mut reservation) =
+            (workflow.reserve(cx)?, memory::reserve(cx, JOB_BYTES)?);
+        let _turn = Loads::turn(cx).await;
+        let request: MapRunRequest = run.value.request.load(cx).await?;
+        memory::grow_to(&mut reservation, JOB_BYTES + 2 * request.bytes())?;
         Ok(Arc::new(Self {
             workflow,
-            request: run.value.request.load(cx).await?,
+            request,
+            _definition: definition,
+            _memory: reservation,
         }))
     }
 
@@ -97,13 +110,13 @@ impl Batching {
         sources: &NodeSources,
         reversed: &mut Vec<Item>,
     ) -> Result<(), Fault> {
-        let ((_, map, _), started_ms) = (plan.state(), sources.0.unix_ms());
+        let ((_, map, _), started_ms) = (plan.state(), sources.now_ms());
         let (mut env, input) = plan.request.environment(sources)?;
         if self.count.items == 0 {
             self.batcher = Batcher::new(map, &env, &input)?;
         }
         while self.bytes < ITEMS_PAGE_BYTES
-            && sources.0.unix_ms() < started_ms + 100
+            && sources.now_ms() < started_ms + 100
             && let Some(item) = reversed.pop()
         {
             let input = items::select(map, &mut env, &input, self.count.items as usize, item)?;
@@ -153,8 +166,9 @@ pub(crate) async fn read_items(cx: &Context, arn: &str) -> Result<DeliveryOutcom
         .await?
         .filter(|run| run.value.is_reading())
     {
+        let plan = Plan::load(cx, &run).await?;
         journal::delete::<Batch>(cx, name).await?;
-        match store_items(cx, name, &Plan::load(cx, &run).await?).await? {
+        match store_items(cx, name, &plan).await? {
             Ok(total) => {
                 let set_total = |run: &mut StoredDocument<MapRun>| {
                     run.value.total = total;
@@ -175,7 +189,7 @@ async fn store_items(
     plan: &Arc<Plan>,
 ) -> Result<Result<Option<Count>, Failure>, Error> {
     let request = &plan.request;
-    let mut reader = match Reader::new(plan.state().2.reader.as_ref(), request, plan.role(cx)) {
+    let mut reader = match Reader::new(cx, plan.state().2.reader.as_ref(), request, plan.role(cx)) {
         Ok(reader) => reader,
         Err(failure) => return Ok(Err(failure)),
     };
@@ -191,16 +205,19 @@ async fn store_items(
         let mut items = match reader.next().await {
             Ok(Some(items)) => items,
             Ok(None) => break,
-            Err(failure) => return Ok(Err(failure)),
+            Err(ReadError::Failure(failure)) => return Ok(Err(failure)),
+            Err(ReadError::Interruption(error)) => return Err(error),
         };
         items.truncate((max_items - batching.count.items) as usize);
         items.reverse();
         while !items.is_empty() {
-            let (plan, sources) = (Arc::clone(plan), NodeSources(Arc::clone(&cx.platform)));
+            let (plan, sources) = (Arc::clone(plan), NodeSources::new(cx));
+            let adding = move || {
+                let added = batching.add(&plan, &sources, &mut items);
+                sources.hold(0).map(|()| (added, batching, items))
+            };
             let added;
-            (added, batching, items) = cx
-                .compute(move || (batching.add(&plan, &sources, &mut items), batching, items))
-                .await?;
+            (added, batching, items) = cx.compute(adding).await??;
             if let Err(fault) = added {
                 return Ok(Err(fault.into_failure("")));
             }
@@ -223,6 +240,8 @@ struct Driver<'a> {
     plan: Arc<Plan>,
     /// The page of items that was read last, and the index of its first child.
     page: (u32, Vec<Batch>),
+    /// The memory of the inputs and results of the current round's children.
+    memory: Reservation,
 }
 
 /// Makes a Map Run progress. Returns whether it has more to do at once.
@@ -245,6 +264,7 @@ pub(crate) async fn run(cx: &Context, arn: &str) -> Result<bool, Error> {
                 arn,
                 plan: Plan::load(cx, &run).await?,
                 page: (0, Vec::new()),
+                memory: cx.reservation(),
             }),
         };
         if !Box::pin(driver.round(run)).await? {
@@ -258,6 +278,12 @@ impl Driver<'_> {
     fn child_key(&self, index: u32) -> String {
         let label = names::id_of(self.arn).split(':').next().unwrap_or_default();
         format!("{label}:{}", task_request_id(self.arn, index))
+    }
+
+    /// Reserves the memory to store a payload in this round.
+    fn reserve(&mut self, payload: &Payload) -> Result<(), Error> {
+        let bytes = self.memory.bytes() + STORED_COPIES * payload.bytes();
+        memory::grow_to(&mut self.memory, bytes)
     }
 
     async fn batch(&mut self, index: u32) -> Result<Batch, Error> {
@@ -291,6 +317,7 @@ impl Driver<'_> {
             plan.replace(&run)?;
             return cx.commit(plan).await.map(|is_committed| !is_committed);
         }
+        self.memory.set(0);
         let mut is_changed = self.start_children(&mut run.value).await?;
         let (results, _) = cx
             .scan::<ChildResult>(&format!("{}:", run.name), None, ROUND_CHILDREN)
@@ -298,6 +325,11 @@ impl Driver<'_> {
         for result in results {
             plan.remove::<ChildResult>(&result.name);
             count(cx, &mut run.value, result.value).await?;
+            run.value
+                .progress
+                .tail
+                .last()
+                .map_or(Ok(()), |last| self.reserve(&last.value))?;
             is_changed = true;
         }
         let (progress, total) = (&mut run.value.progress, run.value.total.unwrap_or_default());
@@ -332,13 +364,7 @@ impl Driver<'_> {
                 .await?;
             is_changed = true;
         }
-        if progress
-            .tail
-            .iter()
-            .map(|entry| entry.value.as_str().len() * 2 + size_of::<ResultEntry>())
-            .sum::<usize>()
-            > RESULTS_PAGE_BYTES
-        {
+        if 2 * entries_bytes(&progress.tail) > RESULTS_PAGE_BYTES {
             progress.pages += 1;
             let entries = Content::store(cx, std::mem::take(&mut progress.tail), 0).await?;
             Page {
@@ -372,7 +398,9 @@ impl Driver<'_> {
         let machine = Machine::find_active(self.cx, &self.plan.workflow.name).await?;
         let mut starts = Vec::new();
         for index in indexes.filter(|index| run.progress.running.contains_key(index)) {
-            let (batch, (_, _, settings)) = (self.batch(index).await?, self.plan.state());
+            let batch = self.batch(index).await?;
+            self.reserve(&batch.input)?;
+            let (_, _, settings) = self.plan.state();
             let slot = ChildSlot {
                 map_run_arn: self.arn.to_owned(),
                 index,
@@ -446,7 +474,7 @@ impl Driver<'_> {
         writer: Option<&ResultWriter>,
         pages: Vec<Page<ResultEntry>>,
     ) -> Result<TaskResult, Error> {
-        let (mut all, mut bytes) = (Vec::new(), 0);
+        let (mut all, mut bytes, mut reservation) = (Vec::new(), 0, self.cx.reservation());
         for page in pages {
             let entries = page.entries.load(self.cx).await?;
             bytes += entries
@@ -456,6 +484,9 @@ impl Driver<'_> {
             if bytes > RESULTS_MAX_BYTES {
                 return Ok(Err(Failure::data_limit(&self.plan.request.visit.state)));
             }
+            let more = STORED_COPIES * entries_bytes(&entries);
+            let reserved = reservation.bytes() + more;
+            memory::grow_to(&mut reservation, reserved)?;
             all.extend(entries);
         }
         all.sort_by_key(|entry| entry.index);
@@ -497,16 +528,15 @@ impl Driver<'_> {
             ("FAILED", Vec::new(), Vec::new()),
             ("SUCCEEDED", Vec::new(), Vec::new()),
         ];
-        let mut pages = pages.into_iter().peekable();
+        let (mut pages, mut reservation) = (pages.into_iter().peekable(), self.cx.reservation());
         while let Some(page) = pages.next() {
             for entry in page.entries.load(self.cx).await? {
                 files[usize::from(entry.is_success)].1.push(entry);
             }
             for (status, entries, written) in &mut files {
-                let bytes: usize = entries
-                    .iter()
-                    .map(|entry: &ResultEntry| entry.value.len())
-                    .sum();
+                let bytes = entries_bytes(entries);
+                // Both files may be as large.
+                memory::grow_to(&mut reservation, (STORED_COPIES + 1) * bytes)?;
                 if bytes >= FILE_BYTES || (bytes > 0 && pages.peek().is_none()) {
                     entries.sort_by_key(|entry| entry.index);
                     let key = format!(
@@ -608,26 +638,32 @@ async fn start_child(cx: &Context, start: PreparedStart) -> Result<(), Error> {
     }
 }
 
+fn entries_bytes(entries: &[ResultEntry]) -> usize {
+    entries.iter().map(|entry| entry.value.bytes()).sum()
+}
+
 /// Returns results as a JSON array, or as JSON Lines.
 fn format_results(writer: Option<&ResultWriter>, entries: Vec<ResultEntry>) -> String {
     let is_flattened =
         writer.is_some_and(|writer| writer.transformation == Transformation::Flatten);
-    let mut texts = Vec::new();
+    let is_json_lines = writer.is_some_and(|writer| writer.is_json_lines);
+    let mut all = String::new();
     for entry in entries {
         let text = hearth_core::json::compact(entry.value.as_str());
-        if is_flattened && text.starts_with('[') {
-            texts.extend(
-                hearth_core::json::select(&text, &["*"])
-                    .into_iter()
-                    .map(|range| text[range].to_owned()),
-            );
+        let steps: &[&str] = if is_flattened && text.starts_with('[') {
+            &["*"]
         } else {
-            texts.push(text);
+            &[]
+        };
+        for range in hearth_core::json::select(&text, steps) {
+            all.push_str(&text[range]);
+            all.push(if is_json_lines { '\n' } else { ',' });
         }
     }
-    if writer.is_some_and(|writer| writer.is_json_lines) {
-        texts.join("\n")
+    all.pop();
+    if is_json_lines {
+        all
     } else {
-        format!("[{}]", texts.join(","))
+        format!("[{all}]")
     }
 }

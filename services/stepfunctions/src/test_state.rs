@@ -14,11 +14,11 @@ use crate::documents::{Revision, Settings, Workflow, invalid_definition};
 use crate::executions::{invalid_input, payload};
 use crate::integrations::http::Exchange;
 use crate::integrations::{reader::Parser, sdk};
-use crate::language::data::{Failure, Payload, as_integer, truncate};
+use crate::language::data::{Failure, PAYLOAD_BYTES, Payload, as_integer, parsed_bytes, truncate};
 use crate::language::definition::{Definition, InputFormat, State, StateKind};
 use crate::language::expression::Identity;
-use crate::language::items::RawItem;
-use crate::language::parse::{parse, parse_state};
+use crate::language::items::{RESULTS_MAX_BYTES, RawItem};
+use crate::language::parse::{PARSING_FACTOR, parse, parse_state};
 use crate::language::probe::{Handler, Probe};
 use crate::language::resource::{Pattern, Resource};
 use crate::language::run::{self, Run, TaskResult};
@@ -26,7 +26,7 @@ use crate::model::{
     InspectionData, InspectionErrorDetails, MockInput, TestStateConfiguration, TestStateInput,
     TestStateOutput,
 };
-use crate::{express, names};
+use crate::{express, memory, names};
 
 /// The members of the context object, each with its own members.
 const CONTEXT: [(&str, &[&str]); 4] = [
@@ -250,9 +250,20 @@ fn reader_items(state: &State, data: &str) -> Result<Vec<RawItem>, Error> {
     let format = reader.format.clone().unwrap_or(InputFormat::Json {
         pointer: String::new(),
     });
-    Parser::new(format)
-        .push(data.as_bytes(), true)
-        .map_err(|failure| Error::validation(failure.cause.unwrap_or_default()))
+    let invalid = |failure: Failure| Error::validation(failure.cause.unwrap_or_default());
+    let (mut parser, mut items, mut bytes) = (Parser::new(format), Vec::new(), 0);
+    parser.push(data.as_bytes(), true).map_err(invalid)?;
+    while let Some(item) = parser.next_item().map_err(invalid)? {
+        // Each row of a CSV file gets a copy of the headers.
+        bytes += item.1.len();
+        if bytes > RESULTS_MAX_BYTES {
+            return Err(Error::validation(
+                "The items of mapItemReaderData are too large.",
+            ));
+        }
+        items.push(item);
+    }
+    Ok(items)
 }
 
 fn probe(cx: &Context, definition: &Definition, input: &TestStateInput) -> Result<Probe, Error> {
@@ -318,28 +329,32 @@ fn temporary_workflow(cx: &Context, definition: Definition, role_arn: String) ->
         revision,
         text: String::new(),
         definition,
+        memory: Mutex::default(),
     })
 }
 
-/// Parses the definition, which is a state machine if the request names a state, or else one state.
-async fn read_definition(cx: &Context, input: &TestStateInput) -> Result<Definition, Error> {
-    let (text, is_machine) = (input.definition.clone(), input.state_name.is_some());
-    let parse = move || {
-        if is_machine {
-            parse(&text, false)
-        } else {
-            parse_state(&text)
-        }
-    };
-    cx.compute(parse)
-        .await?
-        .map_err(|all| invalid_definition(&all))
+/// Returns the memory that it takes to read a request.
+fn request_bytes(input: &TestStateInput) -> usize {
+    let result = input.mock.as_ref().and_then(|mock| mock.result.as_ref());
+    let texts = input.variables.iter().chain(&input.context).chain(result);
+    let settings = input.state_configuration.as_ref();
+    let items = settings.and_then(|settings| settings.map_item_reader_data.as_ref());
+    PARSING_FACTOR * input.definition.len()
+        + texts.map(|text| 2 * parsed_bytes(text)).sum::<usize>()
+        + items.map_or(0, |data| RESULTS_MAX_BYTES + PAYLOAD_BYTES * data.len())
 }
 
-pub(crate) async fn test(cx: &Context, input: TestStateInput) -> Result<TestStateOutput, Error> {
-    let definition = read_definition(cx, &input).await?;
+/// Validates a request, and returns its execution.
+fn prepare(cx: &Context, input: &TestStateInput) -> Result<(CallScope, Run), Error> {
+    let _memory = memory::reserve(cx, request_bytes(input))?;
+    // The definition is a state machine if the request names a state, or else one state.
+    let definition = match input.state_name {
+        Some(_) => parse(&input.definition, false),
+        None => parse_state(&input.definition),
+    };
+    let definition = definition.map_err(|all| invalid_definition(&all))?;
     let state_input = payload(input.input.as_deref().unwrap_or("{}"), invalid_input)?;
-    let probe = probe(cx, &definition, &input)?;
+    let probe = probe(cx, &definition, input)?;
     let variables = object("variables", input.variables.as_deref().unwrap_or("{}"))?.into_iter();
     let variables = variables
         .map(|(name, value)| (name, Payload::from(&value)))
@@ -364,14 +379,20 @@ pub(crate) async fn test(cx: &Context, input: TestStateInput) -> Result<TestStat
             state_input,
         )
     };
-    let exchange = Arc::new(Mutex::new(Exchange {
+    let exchange = Exchange {
         reveals_secrets,
         ..Exchange::default()
-    }));
+    };
     let scope = CallScope {
-        exchange: Some(Arc::clone(&exchange)),
+        exchange: Some(Arc::new(Mutex::new(exchange))),
         ..CallScope::new(&workflow, &identity, None)
     };
+    Ok((scope, run))
+}
+
+pub(crate) async fn test(cx: &Context, input: TestStateInput) -> Result<TestStateOutput, Error> {
+    let (level, caller) = (input.inspection_level.clone(), cx.clone());
+    let (scope, run) = cx.compute(move || prepare(&caller, &input)).await??;
     let (mut run, outcome) = Box::pin(express::complete(
         &cx.in_account(cx.account()),
         &scope,
@@ -394,11 +415,10 @@ pub(crate) async fn test(cx: &Context, input: TestStateInput) -> Result<TestStat
         (None, Ok(_)) => ("SUCCEEDED", Failure::default()),
         (None, Err(failure)) => ("FAILED", failure),
     };
-    let level = input.inspection_level.as_deref().unwrap_or("INFO");
-    let exchange = if level == "TRACE" {
-        std::mem::take(&mut *exchange.lock())
-    } else {
-        Exchange::default()
+    let level = level.as_deref().unwrap_or("INFO");
+    let exchange = match scope.exchange.filter(|_| level == "TRACE") {
+        Some(exchange) => std::mem::take(&mut *exchange.lock()),
+        None => Exchange::default(),
     };
     Ok(TestStateOutput {
         // Harmless: the failure is in `error` and `cause`.
@@ -406,7 +426,7 @@ pub(crate) async fn test(cx: &Context, input: TestStateInput) -> Result<TestStat
         error: failure.error,
         cause: failure.cause,
         inspection_data: (level != "INFO")
-            .then(|| inspection(&probe, &run, &identity.input, exchange)),
+            .then(|| inspection(&probe, &run, &scope.identity.input, exchange)),
         next_state: probe.next_state,
         status: Some(status.to_owned()),
     })

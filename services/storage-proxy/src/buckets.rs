@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 use tracing::error;
 
 use crate::ProxyHost;
-use crate::s3::{PermissionDocument, S3Target, encoded_key};
+use crate::s3::{Object, PermissionDocument, S3Target, encoded_key};
 use crate::xml::{Element, malformed};
 use crate::{
     PolicyWork, RequiredPermission, bucket_owners, bucket_tags, keys, lookup, public_access,
@@ -81,9 +81,9 @@ pub async fn authorize(
     };
     // The root of the management account may send requests whose permissions are not known, but
     // not for the buckets of other accounts.
-    let is_unchecked =
-        !crate::has_conditions(app, cx) && !needed.as_ref().is_ok_and(|all| !all.is_empty());
-    let needed = crate::unless_owner(app, cx, needed)?;
+    let is_restricted = has_conditions(app, cx, &address, head).await?;
+    let is_unchecked = !is_restricted && !needed.as_ref().is_ok_and(|all| !all.is_empty());
+    let needed = crate::unless_owner(is_restricted, needed)?;
     if is_unchecked && address.document(&head.method).is_none() {
         bucket_owners::require_own(app, cx, &address, head).await?;
     }
@@ -94,6 +94,27 @@ pub async fn authorize(
         owner,
         by_acl,
     })
+}
+
+/// Whether the caller's access to the buckets that a request names is restricted.
+async fn has_conditions(
+    app: &dyn ProxyHost,
+    cx: &Context,
+    target: &S3Target,
+    head: &Parts,
+) -> Result<bool, ApiError> {
+    if crate::has_conditions(app, cx) {
+        return Ok(true);
+    }
+
+    let source = Object::from_copy_source(&head.headers)?.map(|source| source.bucket);
+    for bucket in source.iter().chain([&target.bucket]) {
+        let policy = hearth_s3events::policy_of(cx, bucket).await?;
+        if policy.is_some_and(|policy| policy.has_deny()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Sends a request to the S3 server. If it causes bucket events, this returns only after they have
@@ -127,7 +148,7 @@ pub async fn send(
         return Box::pin(create(app, cx, address, head, body)).await;
     }
     let is_checked = document.is_some()
-        && (crate::has_conditions(app, cx)
+        && (has_conditions(app, cx, address, &head).await?
             || bucket_owners::find(app, &address.bucket).await? != *cx.account());
     if let Some(kind) = document.filter(|_| is_checked) {
         let document = Element::parse(&read_request_document(app, &head.headers, body).await?)?;
@@ -178,7 +199,8 @@ async fn create(
     // Read the body before the name is claimed, so that a client cannot hold a claim by delaying it.
     let text = read_request_document(app, &head.headers, body).await?;
     let tags = bucket_tags::from_document(&text)?;
-    let needed = crate::unless_owner(app, cx, address.needed_to_create(&head, &tags))?;
+    let is_restricted = has_conditions(app, cx, address, &head).await?;
+    let needed = crate::unless_owner(is_restricted, address.needed_to_create(&head, &tags))?;
     crate::authorize(app, cx, needed).await?;
     // `external` stores the tags for other servers. A repeated creation changes no tags.
     let is_tagged = !tags.is_empty()

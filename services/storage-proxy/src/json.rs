@@ -97,7 +97,7 @@ pub async fn send(
         Err(error) if must_parse => return Err(error),
         Err(error) => {
             namespace::check_unparsed(&call)?;
-            super::unless_owner(app, cx, Err(error))?;
+            super::unless_owner(has_conditions(app, cx), Err(error))?;
         }
     }
     let namespace = Namespace::new(app, owner.as_ref().unwrap_or(cx));
@@ -279,7 +279,7 @@ impl JsonCall {
             Service::Kinesis => kinesis::needed(scope, self, stream),
             Service::Sqs => sqs::needed(scope, self),
             _ => {
-                let has_keys = super::has_conditions(app, cx);
+                let has_keys = has_conditions(app, cx);
                 let mut all = Vec::new();
                 for access in dynamodb::accesses(scope, self, stream)? {
                     let table = match access.table().filter(|_| has_keys) {
@@ -370,6 +370,12 @@ fn parse_body(
             "The content type is not supported.",
         )),
     }
+}
+
+/// Whether the caller's access to tables and streams is restricted. Which of them a request names
+/// may not be known, so a `Deny` in any of the account's policies counts.
+fn has_conditions(app: &dyn ProxyHost, cx: &Context) -> bool {
+    super::has_conditions(app, cx) || resource_policy::has_any_deny(cx)
 }
 
 #[cfg(test)]

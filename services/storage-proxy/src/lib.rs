@@ -299,12 +299,8 @@ impl RequiredPermission {
         owner: &AccountId,
         cx: &Context,
     ) -> Result<Option<Arc<Policy>>, ApiError> {
-        let is_decisive = if is_member(cx, owner) {
-            !cx.caller.is_root()
-        } else {
-            // A bucket policy cannot grant other accounts access to the policy itself.
-            !self.action.ends_with("BucketPolicy")
-        };
+        // A bucket policy cannot grant other accounts access to the policy itself.
+        let is_decisive = is_member(cx, owner) || !self.action.ends_with("BucketPolicy");
         if is_decisive && matches!(self.tagged, Some(Resource::Table(_) | Resource::Stream(_))) {
             let (is_member, owner) = (is_member(cx, owner), cx.in_account(owner));
             return resource_policy::for_action(&owner, &self.action, &self.resource, is_member)
@@ -329,8 +325,8 @@ fn is_member(cx: &Context, owner: &AccountId) -> bool {
     cx.account() == owner && cx.caller.identity != Identity::Anonymous
 }
 
-/// Whether the caller's access is restricted. It is not for the root of the management account,
-/// which may use every operation of the external servers.
+/// Whether the caller's access is restricted even to resources whose policies deny nothing. It is
+/// not for the root of the management account, which may use every operation of the external servers.
 pub(crate) fn has_conditions(app: &dyn ProxyHost, cx: &Context) -> bool {
     let is_owner = cx.caller.is_root() && cx.account() == app.management_account();
     !is_owner || cx.permissions.check("*", "*").is_err()
@@ -340,13 +336,12 @@ pub(crate) fn has_conditions(app: &dyn ProxyHost, cx: &Context) -> bool {
 /// permissions. Such a caller can use every operation of the external server, and gets the server's
 /// own errors.
 pub(crate) fn unless_owner(
-    app: &dyn ProxyHost,
-    cx: &Context,
+    has_conditions: bool,
     needed: Result<Vec<RequiredPermission>, ApiError>,
 ) -> Result<Vec<RequiredPermission>, ApiError> {
     match needed {
         // Harmless: the caller has every permission, and the server rejects an invalid request.
-        Err(_) if !has_conditions(app, cx) => Ok(Vec::new()),
+        Err(_) if !has_conditions => Ok(Vec::new()),
         needed => needed,
     }
 }
@@ -388,10 +383,13 @@ pub(crate) async fn authorize_part(
             let is_shared = !matches!(resource, Resource::Queue(_));
             services.is_external(resource.service()) && (is_shared || cx.account() == owner)
         };
+        let policy = one.policy(owner, cx).await?;
+        let policy = policy.as_deref();
+        let has_deny = policy.is_some_and(Policy::has_deny);
         let tagged = one
             .tagged
             .as_ref()
-            .filter(|_| cx.account() != owner || has_conditions(app, cx));
+            .filter(|_| cx.account() != owner || has_deny || has_conditions(app, cx));
         if let Some(resource) = tagged.filter(is_reachable)
             && let Some(tags) = &lookup::describe(app, &cx.in_account(owner), resource)
                 .await?
@@ -402,8 +400,6 @@ pub(crate) async fn authorize_part(
                 one.set_tags("s3:buckettag/", tags);
             }
         }
-        let policy = one.policy(owner, cx).await?;
-        let policy = policy.as_deref();
         if !is_member(cx, owner)
             && let Some(Resource::Bucket(bucket)) = &one.tagged
             && let Some(policy) = policy

@@ -74,6 +74,13 @@ pub(super) async fn for_action(
         .await
 }
 
+/// Whether the policy of any table or stream of the account has a `Deny`, or may have one.
+pub(super) fn has_any_deny(cx: &Context) -> bool {
+    let mirror = cx.platform.mirror();
+    let policies = mirror.all::<StoragePolicy>(cx.account(), "");
+    !mirror.is_complete() || policies.iter().any(|(_, policy)| policy.has_deny())
+}
+
 fn is_creation(operation: &str) -> bool {
     matches!(operation, "CreateStream" | "CreateTable")
 }

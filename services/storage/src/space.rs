@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use hearth_core::share::Share;
 use hearth_node::disk::DiskBudget;
 use http::HeaderMap;
 use parking_lot::{Mutex, MutexGuard};
@@ -19,8 +20,6 @@ use self::ballast::Ballast;
 const OWNER: &str = "x-hearth-owner";
 /// The name of the management account as an owner.
 pub(crate) const MANAGEMENT: &str = "management";
-/// The share factor of the management account, which is often the only one: 94% if it is alone.
-const MANAGEMENT_SHARE: u64 = 16;
 /// The size of a block of the file system, which is the least that a write needs.
 pub(crate) const BLOCK_BYTES: u64 = 4_096;
 
@@ -86,13 +85,14 @@ impl Ledger {
         {
             return Err(SpaceError::Quota(quota));
         }
+        // The management account is often the only one.
         let share = if owner == MANAGEMENT {
-            MANAGEMENT_SHARE
+            Share::NEARLY_ALL
         } else {
-            hearth_node::share::SHARE_FACTOR
+            Share::FOUR_FIFTHS
         };
         let needed = self.unwritten.saturating_add(bytes);
-        if check_disk(needed.saturating_add(used / share)).is_ok() {
+        if check_disk(needed.saturating_add(share.required_free(used))).is_ok() {
             return Ok(());
         }
         check_disk(needed).map_err(SpaceError::Disk)?;

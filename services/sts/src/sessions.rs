@@ -304,7 +304,7 @@ pub(super) fn issue(
     let issued = Session::issue(
         account,
         owner,
-        cx.caller.root_key_id.clone(),
+        cx.caller.root_key_id(),
         now_ms,
         expires_ms,
         &vaults.sessions,

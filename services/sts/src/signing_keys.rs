@@ -200,16 +200,12 @@ async fn fetch(cx: &Context, provider: &OidcProvider, url: &str) -> Result<Value
         .extension(TrustedThumbprints(provider.thumbprints.clone()))
         .body(Bytes::new());
     let request = request.map_err(|_| "a URL is invalid")?;
-    let response = cx
-        .platform
-        .fetch(cx.account(), request)
-        .await
-        .map_err(|error| {
-            format!(
-                "{}. Check the provider's thumbprints, and the gateways' outbound_networks.",
-                error.message.trim_end_matches('.')
-            )
-        })?;
+    let response = cx.platform.fetch(cx, request).await.map_err(|error| {
+        format!(
+            "{}. Check the provider's thumbprints, and the gateways' outbound_networks.",
+            error.message.trim_end_matches('.')
+        )
+    })?;
     if !response.status().is_success() {
         return Err(format!("it responded with {}", response.status()));
     }

@@ -373,6 +373,7 @@ def grants(owner, principal):
     }
 
 
+@pytest.mark.promise("each team gets its own account")
 def test_both_accounts_must_allow_access_across_accounts(cluster, red, blue):
     owner = create_account(cluster, "sharing")
     allowed, without_policy = create_user(blue, allow()), create_user(blue)

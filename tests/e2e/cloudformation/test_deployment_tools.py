@@ -69,10 +69,11 @@ def test_sam_deploys_an_application(cluster, name, tmp_path):
     (tmp_path / "template.yaml").write_text(SERVERLESS)
     (tmp_path / "code").mkdir()
     (tmp_path / "code" / "app.py").write_text(COUNTER)
-    sam, project = venv(SAM) / "bin/sam", Project(tmp_path, cluster, SAM_CLI_POLL_DELAY="0.5")
+    sam, project = venv(SAM) / "bin/sam", Project(tmp_path, cluster, SAM_CLI_POLL_DELAY="0.5").under_exec()
     project.tell(sam, "deploy", "--stack-name", name, "--resolve-s3", "--capabilities", "CAPABILITY_IAM")
     stack = cluster.client(service="cloudformation").describe_stacks(StackName=name)["Stacks"][0]
-    request = urllib.request.Request(stack["Outputs"][0]["OutputValue"], method="POST")
+    host, _, path = stack["Outputs"][0]["OutputValue"].split("://")[1].partition("/")
+    request = urllib.request.Request(f"{cluster.info['endpoint']}/{path}", method="POST", headers={"Host": host})
     assert until(lambda: json.load(urllib.request.urlopen(request, timeout=60)), "the API responds") == {"count": 1}
     project.tell(sam, "delete", "--stack-name", name, "--no-prompts")
     assert not left(cluster, name)

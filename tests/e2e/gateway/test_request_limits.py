@@ -19,10 +19,10 @@ import pytest
 from botocore.exceptions import ClientError
 
 from support.harness import HEARTH, until
+from support.memory import MB, Peak
 from support.principals import allow, create_user, deny
 from support.resources import create_table
 
-MB = 1 << 20
 # The limit is one second in a release build. A debug build takes about ten times as long.
 CPU_SECONDS = 1 if HEARTH.parent.name in ("release", "dist") else 10
 
@@ -50,19 +50,13 @@ def bounded_process(pid, size):
     """Checks the growth of a process's peak memory and its CPU time."""
     process = pathlib.Path(f"/proc/{pid}")
 
-    def memory():
-        status = dict(line.split(":", 1) for line in (process / "status").read_text().splitlines())
-        # Pages of the executable become resident when their code first runs.
-        return (int(status["VmHWM"].split()[0]) - int(status["RssFile"].split()[0])) << 10
-
     def cpu():
         fields = (process / "stat").read_text().rpartition(")")[2].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
-    (process / "clear_refs").write_text("5")
-    before, began = memory(), cpu()
+    memory, began = Peak(pid), cpu()
     yield
-    grown, took = memory() - before, cpu() - began
+    grown, took = memory.growth(), cpu() - began
     print(f"{size / MB:.2f} MB sent, {grown / MB:.1f} MB more memory, {took:.2f} s of CPU")
     assert grown <= 8 * size + 16 * MB
     assert took <= CPU_SECONDS

@@ -1,14 +1,18 @@
-"""Memory is admitted by measured use, and a full worker keeps its promises (ADR 61)."""
+"""Memory is admitted by measured use, and a full worker keeps its promises (ADR 61 and 75)."""
 
 import concurrent.futures
 import contextlib
 import json
 import pathlib
+import re
 import subprocess
+import time
 
 import botocore.exceptions
 import pytest
 
+from support import overcommit
+from support.accounts import create_account
 from support.harness import HEARTH, Cluster, create, invoke, processes, until
 from support.metrics import metric, series
 
@@ -141,8 +145,8 @@ def test_a_flood_of_events_leaves_room_for_reservations_and_synchronous_calls(wo
     until(lambda: worker.release() or worker.outcomes("Success") >= 3 + 3 + 60, "all events run", 120, 0.2)
 
 
-def test_sandboxes_that_outgrow_the_worker_are_terminated_and_events_are_retried(worker):
-    client, pid = worker.client, worker.node["pid"]
+def test_sandboxes_that_outgrow_the_worker_are_paused_and_guarantees_hold(worker):
+    client = worker.client
     worker.reserve("reserved")
     warm = worker.call("reserved")
     worker.deploy("provisioned", 256)
@@ -150,26 +154,81 @@ def test_sandboxes_that_outgrow_the_worker_are_terminated_and_events_are_retried
     version = {"FunctionName": "provisioned", "Qualifier": "1"}
     client.put_provisioned_concurrency_config(**version, ProvisionedConcurrentExecutions=1)
     until(lambda: client.get_provisioned_concurrency_config(**version)["Status"] == "READY", "it is provisioned")
-    client.put_function_event_invoke_config(FunctionName=worker.name, MaximumRetryAttempts=0)
 
-    worker.send(4, fill=480, sleep=0.5)
-    until(lambda: len(worker.held()) == 4, "the events run")
-    calls = worker.hold(5, fill=480, sleep=0.5)
-    until(lambda: len(worker.held()) == 9, "the calls run")
+    def timed_call():
+        response, _ = invoke(client, worker.name, {"hold": worker.name, "fill": 440, "sleep": 1}, LogType="Tail")
+        assert "FunctionError" not in response
+        return time.monotonic(), response
+
+    calls = [worker.threads.submit(timed_call) for _ in range(4)]
+    until(lambda: len(worker.held()) == 4, "the calls run")
     largest = worker.threads.submit(worker.call, "provisioned:1", fill=230, sleep=6)
-    until(lambda: worker.memory("used") > 280, "the provisioned sandbox is the largest")
+    until(lambda: worker.memory("used") > 250, "the provisioned sandbox is the largest")
+    released = time.monotonic()
     worker.release()
-    until(lambda: worker.outcomes("MemoryPressure"), "the worker is full")
+    until(lambda: metric(worker.node, "hearth_worker_paused_sandboxes"), "the worker is full")
     assert worker.call("reserved") == warm, "its idle sandbox is not evicted"
     assert isinstance(largest.result(), str)
 
-    failures = [result for result in worker.results(calls) if not isinstance(result, str)]
-    assert {failure["Error"]["Code"] for failure in failures} == {"ServiceException"}
-    expected = 3 + 3 + 4 + len(calls) - len(failures)
-    until(lambda: worker.release() or worker.outcomes("Success") == expected, "all events complete", 200, 0.2)
-    assert worker.cluster.nodes("worker")[0]["pid"] == pid
-    why = [HEARTH, "why", failures[0]["ResponseMetadata"]["RequestId"]]
-    until(
-        lambda: "The worker ran out of memory" in subprocess.check_output(why, env=worker.cluster.env(), text=True),
-        "`hearth why` explains the failure",
-    )
+    ended, last = max(worker.results(calls), key=lambda result: result[0])
+    explanation = explained(worker.cluster, last, "memory pause")
+    record = json.loads(why(worker.cluster, last, "--json"))["Invocation"]
+    phases, billed_ms = record["Phases"], int(re.search(r"Billed Duration: (\d+)", last["Log"])[1])
+    assert 1 < phases["MemoryPauseUs"] / 1e6 < ended - released, explanation
+    unpaused_us = record["DurationUs"] - phases["MemoryPauseUs"]
+    assert billed_ms == record["Sandbox"]["BilledMs"]
+    assert 1000 <= billed_ms < unpaused_us / 1e3 + 500
+
+
+def why(cluster, response, *options):
+    command = [HEARTH, "why", response["ResponseMetadata"]["RequestId"], *options]
+    return subprocess.check_output(command, env=cluster.env(), text=True)
+
+
+def explained(cluster, response, words):
+    return until(lambda: words in (text := why(cluster, response)) and text, f"`hearth why` says: {words}")
+
+
+def test_a_new_version_is_charged_the_estimate_of_its_predecessor(worker):
+    worker.client.update_function_configuration(FunctionName=worker.name, MemorySize=1024)
+    calls = worker.hold(8)
+    until(lambda: len(worker.held()) == 8, "eight times the worker's memory runs at once")
+    assert len(set(worker.results(calls))) == 8
+
+
+@contextlib.contextmanager
+def full_worker(tmp_path, name, memory_mib):
+    shell = lambda command: subprocess.check_output(command, shell=True, text=True)
+    with Cluster(tmp_path, options=f"[worker]\nmemory_mib = {memory_mib}\n") as cluster:
+        red, blue = cluster.client(max_pool_connections=16, read_timeout=300), create_account(cluster, "blue")
+        with overcommit.FullWorker(memory_mib, shell, red, blue.client(), blue.role, name) as worker:
+            yield cluster, worker
+
+
+@pytest.mark.parametrize("case", overcommit.CASES, ids=lambda case: case.__name__)
+def test_overcommit(tmp_path, name, case):
+    with full_worker(tmp_path, name, overcommit.CASES[case]) as (_, worker):
+        case(worker)
+
+
+def test_a_timeout_after_a_pause_is_the_failure_of_the_platform(tmp_path, name):
+    with full_worker(tmp_path, name, 512) as (cluster, worker):
+        (node,), client = cluster.nodes("worker"), worker.red
+        outcomes = lambda outcome: sum(series(node, "hearth_invocations_total", outcome=outcome))
+        worker.deploy(client, 256)
+        for suffix in ("-call", "-event"):
+            worker.deploy(client, 256, timeout=5, suffix=suffix)
+        client.put_function_event_invoke_config(FunctionName=f"{name}-event", MaximumRetryAttempts=0)
+        holders = worker.start(client, 2, before="start", fill=190, after="end")
+        worker.wait_at("start", 2)
+        worker.open("start")
+        worker.wait_at("end", 2)
+
+        client.invoke(FunctionName=f"{name}-event", InvocationType="Event", Payload=json.dumps({"fill": 220}))
+        until(lambda: outcomes("MemoryPressure") == 1, "the event reaches its deadline")
+        with pytest.raises(client.exceptions.ServiceException) as failure:
+            invoke(client, f"{name}-call", {"fill": 220})
+        assert "memory pause" in explained(cluster, failure.value.response, "The worker ran out of memory")
+        assert worker.results(holders, "end") == ["ok"] * 2
+        until(lambda: outcomes("Success") == 9 + 2 + 1, "the event is retried", 120)
+        assert not outcomes("Timeout")

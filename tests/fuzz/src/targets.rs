@@ -353,6 +353,10 @@ impl states::data::Sources for FixedSources {
         buffer.fill(7);
     }
 
+    fn reserve(&self, _: usize) -> bool {
+        true
+    }
+
     // A process with limits evaluates expressions, so a gateway only parses them and reads their results.
     fn evaluate_jsonata(&self, _: &str) -> Result<String, String> {
         Ok(r#"{"Ok":"[1]"}"#.to_owned())

@@ -19,7 +19,7 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ("crates/logstore", "core node"),
     ("crates/records", "core"),
     ("crates/traces", "core kit records"),
-    ("services/storage", "bounded node aws-protocol"),
+    ("services/storage", "bounded core node aws-protocol"),
     ("controller", "core proto node logstore"),
     (
         "worker",

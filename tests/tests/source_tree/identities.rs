@@ -5,10 +5,22 @@ use std::path::Path;
 
 /// The source snippets that bypass a permission check, each with the fragments of the file
 /// paths in which it is allowed.
-const PRIVILEGED: [(&str, &[&str]); 6] = [
+const PRIVILEGED: [(&str, &[&str]); 8] = [
     ("Caller::root(", &[]),
     ("Permissions::all(", &[]),
     ("Permissions::from_evaluator(", &[]),
+    ("Admission::grant", &[]),
+    (
+        "WorkKind::Maintenance",
+        &[
+            // One writer serves the access logs of all accounts.
+            "services/apigateway-shared/src/access_log.rs",
+            // The management account's bill includes suspended accounts.
+            "services/ce/src/lines.rs",
+            // A batch that has run is deleted even if its account was suspended meanwhile.
+            "services/lambda/src/sources/receiver.rs",
+        ],
+    ),
     (
         ".resume_as(",
         &[
@@ -18,6 +30,8 @@ const PRIVILEGED: [(&str, &[&str]); 6] = [
             "services/cloudformation/src/serverless.rs",
             // A task runs as the role of its `Credentials`, after STS has allowed that.
             "services/stepfunctions/src/integrations/mod.rs",
+            // A message move task checks that its caller still has the permissions.
+            "services/sqs/src/moves.rs",
         ],
     ),
     // Untyped calls are allowed only in CloudFormation resource types, which forward a

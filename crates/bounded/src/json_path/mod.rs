@@ -18,6 +18,10 @@ use crate::cursor::Cursor;
 const PATH_MAX: usize = 8 << 10;
 /// The maximum nesting depth of filters.
 const DEPTH_MAX: usize = 60;
+/// The bytes of a copied name that cost as much as the visit of a node.
+const NAME_BYTES_PER_NODE: usize = 16;
+/// The number of visits that cost as much as a new object.
+const OBJECT_NODES: usize = 16;
 
 /// A parsed path.
 #[derive(Clone, Debug)]
@@ -249,7 +253,10 @@ fn members<T: Tree>(
     object: &T::Node,
     names: &[String],
 ) -> Result<Selection<T::Node>, T::Error> {
-    tree.spend(names.len(), names.len())?;
+    // The names are copied for each object, so a long one counts as many nodes.
+    let nodes = |name: &String| 1 + name.len() / NAME_BYTES_PER_NODE;
+    let visited = OBJECT_NODES + names.iter().map(nodes).sum::<usize>();
+    tree.spend(visited, names.len())?;
     let member = |name: &String| Some((name.clone(), tree.member(object, name)?));
     Ok(Selection::Members(
         names.iter().filter_map(member).collect(),

@@ -150,5 +150,8 @@ mod tests {
     fn a_path_cannot_multiply_its_document() {
         let deep = (0..100).fold(json!(1), |inner, _| json!([inner]));
         assert_eq!(find("$..*..*..*..*", &deep), Err(LimitExceeded));
+        let (name, repeated) = ("n".repeat(2_000), ["0"; 1_000].join(","));
+        let path = format!("$[{repeated}]['{name}','other']");
+        assert_eq!(find(&path, &json!([{name: 1}])), Err(LimitExceeded));
     }
 }

@@ -6,6 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use super::command::AppendRejection;
 use crate::limits::{MESSAGE_LOG_BYTES_DEFAULT, MESSAGES_PER_TARGET_DEFAULT};
+use crate::share::Share;
+
+/// The shares of the log's bytes for an account, for all its queues together, and for one queue.
+const ACCOUNT_SHARE: Share = Share::THREE_QUARTERS;
+const QUEUES_SHARE: Share = Share::HALF;
+const QUEUE_SHARE: Share = Share::THIRD;
 
 /// The divisor that gives the share of the log's bytes that is guaranteed to each target kind of an
 /// account, unless the log is full. With a log of 256 MiB the share is 2 MiB, which is more
@@ -73,10 +79,9 @@ impl Limits {
     /// Returns the limits for appending a message of `bytes` bytes to a Raft group. `here` is that
     /// group's usage, and `elsewhere` that of the other groups.
     ///
-    /// An account's open messages may use at most three times the log's free bytes, so that other
-    /// accounts have room however slow its consumers are (dynamic thresholds of shared buffers:
-    /// Choudhury and Hahne, 1998). A target kind that uses few bytes is exempt from this limit, so
-    /// that a flood of event invocations does not stop the account's schedules, alarms and queues.
+    /// An account's open messages are limited to its share, so that other accounts have room however
+    /// slow its consumers are. A target kind that uses few bytes is exempt from this limit, so that
+    /// a flood of event invocations does not stop the account's schedules, alarms and queues.
     pub fn room(
         &self,
         here: LogUsage,
@@ -90,7 +95,7 @@ impl Limits {
         }
         let taken = all.of_account;
         let is_guaranteed = all.of_kind.saturating_add(bytes) <= self.bytes / GUARANTEED_DIVISOR;
-        if !is_guaranteed && taken.saturating_add(bytes) > free.saturating_mul(3) {
+        if !is_guaranteed && taken.saturating_add(bytes) > ACCOUNT_SHARE.limit(free) {
             return Err(AppendRejection::AccountFull { taken });
         }
         Ok(GroupCapacity {
@@ -105,30 +110,22 @@ impl Limits {
         let free = self.bytes.saturating_sub(held.bytes);
         let percent =
             |part: u64, whole: u64| part.saturating_mul(100).checked_div(whole).unwrap_or(100);
-        // Messages that may use `n` times the free bytes can grow to `n / (n + 1)` of the sum of
-        // their own and the free bytes.
-        let share = |taken: u64, above: u64, below: u64| {
-            percent(taken, taken.saturating_add(free) / below * above)
-        };
         let own = if is_queue {
-            share(held.of_queue, 1, 3).max(share(held.of_queues, 1, 2))
+            let of_queue = QUEUE_SHARE.used_percent(held.of_queue, free);
+            of_queue.max(QUEUES_SHARE.used_percent(held.of_queues, free))
         } else {
             percent(depth, self.per_target.into())
         };
-        own.max(share(held.of_account, 3, 4))
+        own.max(ACCOUNT_SHARE.used_percent(held.of_account, free))
             .max(percent(held.bytes, self.bytes))
     }
 
     /// Checks that a queue may accept a message of `bytes` bytes and still leave room in the log
-    /// for other messages.
-    ///
-    /// All queues of an account together may use at most as many bytes as are free, which is half
-    /// of the log if it holds nothing else. A single queue may use half as many as are free, so
-    /// that the other queues have room.
+    /// for other queues and other messages.
     pub fn check_queue(&self, held: LogUsage, bytes: u64) -> Result<(), AppendRejection> {
         let free = self.bytes.saturating_sub(held.bytes);
-        for (taken, max) in [(held.of_queue, free / 2), (held.of_queues, free)] {
-            if taken.saturating_add(bytes) > max {
+        for (taken, share) in [(held.of_queue, QUEUE_SHARE), (held.of_queues, QUEUES_SHARE)] {
+            if taken.saturating_add(bytes) > share.limit(free) {
                 return Err(AppendRejection::QueueFull { taken });
             }
         }

@@ -289,6 +289,11 @@ impl Policy {
         self.statement.iter().any(|s| s.sid.as_deref() == Some(sid))
     }
 
+    /// Whether any statement has the effect `Deny`.
+    pub fn has_deny(&self) -> bool {
+        self.statement.iter().any(|s| s.effect == Effect::Deny)
+    }
+
     /// Evaluates a request against the policy.
     pub fn evaluate(&self, request: &Request<'_>) -> PolicyResult {
         if pattern::is_oversized(request) {

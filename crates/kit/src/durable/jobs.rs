@@ -110,10 +110,11 @@ impl JobDrain {
         Arc::strong_count(&self.holds) == 1
     }
 
-    /// Whether a job should start nothing new, and end as soon as that loses nothing.
+    /// Whether a job should start nothing new, and end as soon as that loses nothing: the gateway
+    /// shuts down, or the job's account is suspended.
     pub fn is_draining(cx: &Context) -> bool {
         let drain = cx.platform.parts().get::<Self>();
-        drain.is_some_and(|drain| drain.is_draining.load(Ordering::Relaxed))
+        drain.is_some_and(|drain| drain.is_draining.load(Ordering::Relaxed)) || cx.is_suspended()
     }
 
     /// Returns a value for whose lifetime a gateway delays its exit, up to its shutdown timeout.
@@ -124,12 +125,12 @@ impl JobDrain {
 
 /// Processes jobs until the gateway exits.
 pub async fn work<W: Work>(cx: &Context) {
-    consume(cx, &JobConsumer::<W>::new()).await;
+    consume(cx, JobConsumer::<W>::new()).await;
 }
 
 /// Runs the jobs that are due now, and any that they cause. For tests on the in-memory platform.
 pub async fn run_due<W: Work>(cx: &Context) {
-    consume_due(cx, &JobConsumer::<W>::new()).await;
+    consume_due(cx, JobConsumer::<W>::new()).await;
 }
 
 struct JobConsumer<W> {

@@ -3,6 +3,7 @@
 //! and sandboxes are available, and takes no lock that all functions share.
 //!
 //! - `queue`: the queue of one version, with the known state of its sandboxes;
+//! - `waiting`: which callers wait while the workers are full;
 //! - `worker`, `outbox`, `stream`, `tables`: one worker, and the stream to it;
 //! - `parts`: a streamed response between that stream and the client;
 //! - `health`: worker health, to find workers that do not keep up;
@@ -23,6 +24,7 @@ mod quota;
 mod recording;
 mod stream;
 mod tables;
+mod waiting;
 mod worker;
 mod workers;
 
@@ -50,6 +52,7 @@ pub(crate) use quota::Quotas;
 use recording::{Dispatch, Recording};
 pub use recording::{InvocationOrigin, VersionTelemetry};
 use tracing::{Instrument, debug, debug_span};
+pub use waiting::{WaitGuard, WaitPolicy, WaitTracker};
 use worker::{SendContext, Worker, WorkerReply};
 pub(crate) use workers::WorkerAddress;
 
@@ -57,6 +60,7 @@ use crate::catalog::{Catalog, FunctionLookup, VersionEntry};
 use crate::channel::Dialer;
 use crate::durable::{DurableExecutions, DurableServiceSlot};
 use crate::metrics::Metrics;
+use crate::rules::queue::WaitClass;
 use crate::rules::retry::{
     AttemptCounts, AttemptFailure, NEED_CAPACITY_MAX, RetryDecision, after_failure,
 };
@@ -76,6 +80,10 @@ const ALLOWANCE_MS: u64 = INIT_TIMEOUT_MS + 5_000;
 /// function. The limit is Hearth's own. It only prevents an infinite loop, and no normal wait
 /// reaches it.
 const MOVES_MAX: u32 = 100;
+
+/// The shortest pause before a background invocation tries again to get a position in a queue, in
+/// milliseconds. A random part of up to the same length is added.
+const REQUEUE_PAUSE_MS: u64 = 500;
 
 /// The parameters of one invocation.
 #[derive(Clone, Debug)]
@@ -101,6 +109,7 @@ pub struct InvokeCall {
     /// whole.
     pub parts: Option<parts::PartSender>,
     pub origin: Box<InvocationOrigin>,
+    pub wait: WaitPolicy,
 }
 
 /// The outcome of an invocation that ran.
@@ -162,6 +171,27 @@ pub enum InvokeError {
     /// may have run.
     #[error("no response in time")]
     NoResponse,
+}
+
+impl InvokeError {
+    /// Whether the function did not run only because the workers had no capacity. AWS has no such
+    /// limit.
+    pub fn is_lack_of_capacity(&self) -> bool {
+        match self {
+            Self::Limited { limit, .. } => {
+                matches!(limit, GatewayLimit::Memory | GatewayLimit::Overload)
+            }
+            Self::WaitedTooLong | Self::NoWorker => true,
+            Self::Throttled { .. }
+            | Self::NotRunnable(_)
+            | Self::NoProvider(_)
+            | Self::Deleted
+            | Self::Superseded
+            | Self::Lost
+            | Self::MemoryPressure
+            | Self::NoResponse => false,
+        }
+    }
 }
 
 /// The invoke path.
@@ -306,16 +336,21 @@ impl Invoker {
         Recording::begin(&self.parts, call).finish(Some(&Err(InvokeError::Throttled { reason })));
     }
 
-    /// Applies the rate limits, and runs an invocation on the version that serves now.
+    /// Applies the rate limits, and runs an invocation as its [`WaitPolicy`] says.
     async fn admit(
         self: &Arc<Self>,
         call: &mut InvokeCall,
         dispatch: &mut Option<Dispatch>,
     ) -> Result<InvokeOutcome, InvokeError> {
-        let deadline = self.now().plus(
-            u64::try_from(self.timeout(self.parts.queue_timeout).as_millis()).unwrap_or(u64::MAX),
-        );
+        let (wait, is_background) = match call.wait {
+            WaitPolicy::Shed | WaitPolicy::Interactive => (self.parts.queue_timeout, false),
+            WaitPolicy::Background(wait) => (wait, true),
+        };
+        let wait_ms = u64::try_from(self.timeout(wait).as_millis()).unwrap_or(u64::MAX);
+        let deadline = self.now().plus(wait_ms);
         let deadline = deadline.plus(call.entry.settings.init_wait_ms);
+        WaitTracker::on_invoke(call.entry.timeout_s);
+
         let quota = Arc::clone(&call.entry.settings.quota);
         let throttles = &self.parts.metrics.throttles;
         if let Err(error) = quota.admit(self.now()) {
@@ -323,23 +358,41 @@ impl Invoker {
             throttles.record(&call.entry.key, &error);
             return Err(error);
         }
+
+        loop {
+            let error = match self.invoke_serving(call, deadline, dispatch).await {
+                Ok(outcome) => return Ok(outcome),
+                Err(error) => error,
+            };
+            if is_background && error.is_lack_of_capacity() && self.now() < deadline {
+                let _waiting = WaitTracker::begin_wait();
+                let jitter_ms = self.parts.node_env.random.u64() % REQUEUE_PAUSE_MS;
+                tokio::time::sleep(Duration::from_millis(REQUEUE_PAUSE_MS + jitter_ms)).await;
+                continue;
+            }
+            if let InvokeError::Throttled { .. } | InvokeError::Limited { .. } = error {
+                quota.refund();
+                self.count_throttle(call);
+            }
+            throttles.record(&call.entry.key, &error);
+            return Err(error);
+        }
+    }
+
+    /// Runs an invocation on the version that serves now.
+    async fn invoke_serving(
+        self: &Arc<Self>,
+        call: &mut InvokeCall,
+        deadline: MonotonicMs,
+        dispatch: &mut Option<Dispatch>,
+    ) -> Result<InvokeOutcome, InvokeError> {
         for _ in 0..MOVES_MAX {
             match self.invoke_version(call, deadline, dispatch).await {
                 Err(InvokeError::Superseded) => {
                     let serving = self.parts.catalog.serving(&call.entry.key);
                     call.entry = serving.ok_or(InvokeError::Deleted)?;
                 }
-                outcome => {
-                    use InvokeError::{Limited, Throttled};
-                    if matches!(outcome, Err(Throttled { .. } | Limited { .. })) {
-                        quota.refund();
-                        self.count_throttle(call);
-                    }
-                    if let Err(error) = &outcome {
-                        throttles.record(&call.entry.key, error);
-                    }
-                    return outcome;
-                }
+                outcome => return outcome,
             }
         }
         Err(InvokeError::WaitedTooLong)
@@ -445,7 +498,10 @@ impl Invoker {
         let settings = &call.entry.settings;
         let arrival = Arrival {
             is_retry: again,
-            is_async: call.origin.trigger.is_async,
+            class: WaitClass {
+                is_async: call.origin.trigger.is_async,
+                keeps_position: call.wait != WaitPolicy::Shed,
+            },
         };
         match queue.acquire(settings, arrival, deadline, now, self.draws()) {
             AcquireResult::Slot(slot) => Ok(slot),
@@ -458,6 +514,7 @@ impl Invoker {
                 if start_task {
                     self.start_queue_task(Arc::clone(queue), call.traceparent.clone());
                 }
+                let _waiting = WaitTracker::begin_wait();
                 let _leave = DropGuard(|| queue.leave(ticket));
                 let bound = slot.instrument(debug_span!("queue")).await;
                 self.parts.metrics.queued_ms(self.now().since(now));

@@ -78,12 +78,13 @@ impl Invoker {
         let mut selection = WorkerSelection::default();
         loop {
             let serving = self.parts.catalog.serving(&queue.key);
-            let is_serving = serving.is_some_and(|entry| entry.key == *queue.key.without_tenant());
+            let serving = serving.filter(|entry| entry.key == *queue.key.without_tenant());
             // Send the waiting invocations back to the invoker if their version was replaced, or if
             // worker reports no longer reach this queue. Do this before planning, because planning
             // reserves capacity for the sandboxes that it requests.
-            if !is_serving || !self.ensure_registered(queue) {
-                queue.reject_all(|| InvokeError::Superseded);
+            match serving {
+                Some(entry) if self.ensure_registered(queue) => queue.configure(&entry.settings),
+                Some(_) | None => queue.reject_all(|| InvokeError::Superseded),
             }
             let Some(plan) = self.plan(queue, &mut selection) else {
                 return;

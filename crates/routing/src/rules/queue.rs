@@ -11,7 +11,16 @@ use hearth_core::ids::MonotonicMs;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Ticket {
     number: u64,
-    is_async: bool,
+    class: WaitClass,
+}
+
+/// How a request waits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct WaitClass {
+    /// Whether the request is an event, which is served after all synchronous requests.
+    pub(crate) is_async: bool,
+    /// Whether the request stays when the queue is shortened for lack of capacity.
+    pub(crate) keeps_position: bool,
 }
 
 /// The error for a full queue; nothing was queued.
@@ -54,24 +63,24 @@ impl WaitQueue {
     pub(crate) fn enqueue(
         &mut self,
         deadline: MonotonicMs,
-        is_async: bool,
+        class: WaitClass,
     ) -> Result<Ticket, QueueFull> {
-        if self.ahead(is_async) >= self.capacity {
+        if self.ahead(class.is_async) >= self.capacity {
             let capacity = self.capacity;
             return Err(QueueFull { capacity });
         }
-        let ticket = self.issue(deadline, is_async);
-        self.order[usize::from(is_async)].push_back(ticket);
+        let ticket = self.issue(deadline, class);
+        self.order[usize::from(class.is_async)].push_back(ticket);
         Ok(ticket)
     }
 
-    fn issue(&mut self, deadline: MonotonicMs, is_async: bool) -> Ticket {
+    fn issue(&mut self, deadline: MonotonicMs, class: WaitClass) -> Ticket {
         let ticket = Ticket {
             number: self.next,
-            is_async,
+            class,
         };
         self.next += 1;
-        self.synchronous += usize::from(!is_async);
+        self.synchronous += usize::from(!class.is_async);
         self.waiting.insert(ticket, deadline);
         self.deadlines.insert((deadline, ticket));
         ticket
@@ -88,9 +97,9 @@ impl WaitQueue {
 
     /// Adds a ticket at the head, beyond capacity if necessary. This is for a request that has
     /// waited before, and whose assigned sandbox turned out not to exist.
-    pub(crate) fn enqueue_first(&mut self, deadline: MonotonicMs, is_async: bool) -> Ticket {
-        let ticket = self.issue(deadline, is_async);
-        self.order[usize::from(is_async)].push_front(ticket);
+    pub(crate) fn enqueue_first(&mut self, deadline: MonotonicMs, class: WaitClass) -> Ticket {
+        let ticket = self.issue(deadline, class);
+        self.order[usize::from(class.is_async)].push_front(ticket);
         ticket
     }
 
@@ -122,6 +131,20 @@ impl WaitQueue {
         None
     }
 
+    /// Removes and returns the tickets behind the first `retained`, except those that keep their
+    /// position.
+    pub(crate) fn shed_beyond(&mut self, retained: usize) -> Vec<Ticket> {
+        let order = self.order.iter().flatten().copied();
+        let beyond = order
+            .filter(|t| self.waiting.contains_key(t))
+            .skip(retained);
+        let shed: Vec<Ticket> = beyond.filter(|t| !t.class.keeps_position).collect();
+        for ticket in &shed {
+            self.leave(*ticket);
+        }
+        shed
+    }
+
     /// Removes and returns the tickets past their deadlines, earliest deadline first.
     pub(crate) fn expire(&mut self, now: MonotonicMs) -> Vec<Ticket> {
         let mut expired = Vec::new();
@@ -139,10 +162,13 @@ impl WaitQueue {
             return false;
         };
         self.deadlines.remove(&(deadline, ticket));
-        self.synchronous -= usize::from(!ticket.is_async);
+        self.synchronous -= usize::from(!ticket.class.is_async);
         // Tickets that left from the middle of the queue are removed when they reach its head, or
         // when they outnumber the rest.
-        let (order, waiting) = (&mut self.order[usize::from(ticket.is_async)], &self.waiting);
+        let (order, waiting) = (
+            &mut self.order[usize::from(ticket.class.is_async)],
+            &self.waiting,
+        );
         while order.pop_front_if(|t| !waiting.contains_key(t)).is_some() {}
         if order.len() > 2 * waiting.len() {
             order.retain(|t| waiting.contains_key(t));
@@ -248,6 +274,11 @@ mod tests {
 
     use super::*;
 
+    const CLIENT: WaitClass = WaitClass {
+        is_async: false,
+        keeps_position: false,
+    };
+
     #[test]
     fn many_lines_are_looked_at_more_seldom() {
         for (queues, expected) in [(0, 20), (40, 20), (100, 50), (400, 200), (9_000, 200)] {
@@ -316,11 +347,11 @@ mod tests {
     #[test]
     fn first_come_first_served_within_the_deadline() {
         let mut queue = WaitQueue::new(3);
-        let early = queue.enqueue(MonotonicMs(10), false).unwrap();
-        let a = queue.enqueue(MonotonicMs(100), false).unwrap();
-        let b = queue.enqueue(MonotonicMs(50), false).unwrap();
+        let early = queue.enqueue(MonotonicMs(10), CLIENT).unwrap();
+        let a = queue.enqueue(MonotonicMs(100), CLIENT).unwrap();
+        let b = queue.enqueue(MonotonicMs(50), CLIENT).unwrap();
         assert_eq!(
-            queue.enqueue(MonotonicMs(50), false),
+            queue.enqueue(MonotonicMs(50), CLIENT),
             Err(QueueFull { capacity: 3 })
         );
         assert_eq!(
@@ -329,7 +360,7 @@ mod tests {
             "{early:?} is too late"
         );
         assert_eq!(queue.expire(MonotonicMs(10)), [early]);
-        let a = queue.enqueue_first(MonotonicMs(100), false);
+        let a = queue.enqueue_first(MonotonicMs(100), CLIENT);
         assert_eq!(queue.bind(MonotonicMs(20)), Some(a));
         assert!(queue.cancel(b) && !queue.cancel(b));
         assert_eq!(queue.bind(MonotonicMs(20)), None);
@@ -339,9 +370,9 @@ mod tests {
     #[test]
     fn one_that_is_in_line_again_is_not_the_last() {
         let mut queue = WaitQueue::new(3);
-        let first = queue.enqueue(MonotonicMs(9), false).unwrap();
-        let second = queue.enqueue(MonotonicMs(9), false).unwrap();
-        let again = queue.enqueue_first(MonotonicMs(9), false);
+        let first = queue.enqueue(MonotonicMs(9), CLIENT).unwrap();
+        let second = queue.enqueue(MonotonicMs(9), CLIENT).unwrap();
+        let again = queue.enqueue_first(MonotonicMs(9), CLIENT);
         assert_eq!(queue.drop_last(), Some(second));
         assert_eq!(queue.drop_last(), Some(first));
         assert_eq!(queue.drop_last(), Some(again));
@@ -377,7 +408,7 @@ mod tests {
                 let at = MonotonicMs(now);
                 match op {
                     QueueOp::Enqueue(wait) => {
-                        let result = queue.enqueue(MonotonicMs(now + wait), false);
+                        let result = queue.enqueue(MonotonicMs(now + wait), CLIENT);
                         prop_assert_eq!(result.is_ok(), model.len() < 8);
                         model.extend(result.map(|t| (t, now + wait)));
                     }

@@ -41,6 +41,11 @@ impl Rate {
         })
     }
 
+    /// Returns the time in which `n` units become available.
+    pub(crate) fn time_of(&self, n: u64) -> Nanos {
+        self.interval.saturating_mul(n)
+    }
+
     fn span(&self) -> Nanos {
         self.interval.saturating_mul(self.burst)
     }

@@ -86,7 +86,7 @@ pub(in crate::http) async fn handle(
         match step {
             SignInStep::CreateLink => {
                 let read = signed::read(app, "hearth", client, parts, body, || Ok(BODY_LIMIT));
-                let (signer, _) = read.await.map_err(reject)?;
+                let signer = read.await.map_err(reject)?.signer;
                 record(&signer);
                 create_link(app, &signer, parts).await
             }
@@ -163,7 +163,7 @@ fn issue_session(app: &App, signer: &Signer, parts: &Parts) -> Option<TemporaryC
         }
     };
     let (account, random) = (caller.account.to_string(), &app.node_env.random);
-    let root_key_id = caller.root_key_id.clone();
+    let root_key_id = caller.root_key_id();
     Session::issue(
         account,
         owner,

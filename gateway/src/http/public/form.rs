@@ -91,6 +91,7 @@ impl FormRequest<'_> {
             Some(mut caller) => {
                 caller.source = Some(self.client.source);
                 audit.set_caller(&caller);
+                let _admission = app.admit_request(&caller, 0).await?;
                 platform::context(app, &caller, self.request_info.clone())
             }
             None => {

@@ -220,7 +220,7 @@ async fn fetch(routed: &RoutedRequest<'_>, integration: &Integration) -> Respons
         headers.append("forwarded", value);
     }
     *request.headers_mut() = headers;
-    match routed.cx.platform.fetch(routed.cx.account(), request).await {
+    match routed.cx.platform.fetch(routed.cx, request).await {
         Ok(mut response) => {
             for name in &OF_THE_CONNECTION {
                 response.headers_mut().remove(name);

@@ -321,7 +321,7 @@ async fn forward_to_owner(
     let response = if is_lost {
         return remove_lost_connection(cx, document).await;
     } else {
-        cx.platform.relay(&location.gateway, request).await
+        cx.platform.relay(cx, &location.gateway, request).await
     };
     match response {
         Ok(response) if response.status() == StatusCode::GONE => {

@@ -283,7 +283,7 @@ async fn run_integration(
             .map_err(|_| IntegrationFailure)?;
         let response = cx
             .platform
-            .fetch(cx.account(), request)
+            .fetch(cx, request)
             .await
             .map_err(|_| IntegrationFailure)?;
         let mut reply = ProxyResponse::plain(response.body().clone());

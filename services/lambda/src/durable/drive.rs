@@ -209,7 +209,7 @@ async fn run_once(
             DurableInvocationResult::read(&outcome.payload)
         }
         Ok(outcome) => DurableInvocationResult::Broken(parse_function_error(&outcome.payload)),
-        Err(lost @ (InvokeError::Lost | InvokeError::MemoryPressure | InvokeError::NoResponse)) => {
+        Err(lost @ (InvokeError::Lost | InvokeError::NoResponse)) => {
             DurableInvocationResult::Broken(error("", &lost.to_string()))
         }
         Err(cause) => busy(&cause.to_string()),

@@ -134,7 +134,9 @@ impl FunctionFlow {
     /// one.
     fn on_end(&mut self, end: AttemptOutcome, before: u32, now: MonotonicMs) {
         match end {
-            AttemptOutcome::Throttled | AttemptOutcome::SystemError => {
+            AttemptOutcome::Throttled
+            | AttemptOutcome::NoCapacity
+            | AttemptOutcome::SystemError => {
                 self.on_retryable_failure(now);
                 if self.running == 0 {
                     self.rest.begin(now);

@@ -30,6 +30,8 @@ pub enum AttemptOutcome {
     FunctionError,
     /// The function did not run because it was throttled: AWS's "throttling errors (429)".
     Throttled,
+    /// The workers had no capacity for the function, or terminated it for lack of memory.
+    NoCapacity,
     /// "system errors (500-series)": Hearth's own errors, whether or not the function had started.
     SystemError,
     /// The function may not run at all. "When you set reserved concurrency to zero for an
@@ -50,6 +52,7 @@ impl AttemptOutcome {
             Self::Succeeded => "Succeeded",
             Self::FunctionError => "FunctionError",
             Self::Throttled => "Throttled",
+            Self::NoCapacity => "NoCapacity",
             Self::SystemError => "SystemError",
             Self::ZeroConcurrency => "ZeroReservedConcurrency",
             Self::RecursiveLoop => "RecursiveInvocation",
@@ -232,7 +235,7 @@ pub fn after_attempt(
     match end {
         AttemptOutcome::Succeeded => deliver(CompletionCondition::Success, true),
         AttemptOutcome::FunctionError => after_function_error(progress, rules, now),
-        AttemptOutcome::Throttled | AttemptOutcome::SystemError => {
+        AttemptOutcome::Throttled | AttemptOutcome::NoCapacity | AttemptOutcome::SystemError => {
             after_retryable_failure(progress, rules, now, jitter)
         }
         AttemptOutcome::ZeroConcurrency => {
@@ -397,7 +400,11 @@ mod tests {
             ),
         ];
         for (name, retryable_failures, now, jitter, requested) in table {
-            for end in [AttemptOutcome::Throttled, AttemptOutcome::SystemError] {
+            for end in [
+                AttemptOutcome::Throttled,
+                AttemptOutcome::NoCapacity,
+                AttemptOutcome::SystemError,
+            ] {
                 let decision = after_attempt(
                     end,
                     &progress(3, retryable_failures),

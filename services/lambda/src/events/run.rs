@@ -9,7 +9,7 @@ use hearth_core::name::{FunctionRef, Qualifier};
 use hearth_core::tenant::{self, TenantId};
 use hearth_routing::{
     FunctionRecord, InvocationOrigin, InvokeCall, InvokeError, InvokeOutcome, VersionEntry,
-    lineage, payload_or_empty_object,
+    WaitPolicy, lineage, payload_or_empty_object,
 };
 use tracing::{Instrument as _, info_span};
 
@@ -75,6 +75,8 @@ pub(crate) async fn run(
             None => version.arn.clone(),
         },
         parts: None,
+        // Dispatchers and readers retry, and a throttle makes them take less from their sources.
+        wait: WaitPolicy::Shed,
         origin: Box::new(run.origin),
         tenant: run.tenant,
         trace_id: run.trace_id,
@@ -128,17 +130,18 @@ pub(crate) async fn run(
 /// and system errors (500-series)", neither of which the function caused.
 fn classify_error(error: &InvokeError) -> AttemptOutcome {
     match error {
+        InvokeError::WaitedTooLong | InvokeError::NoWorker | InvokeError::MemoryPressure => {
+            AttemptOutcome::NoCapacity
+        }
+        InvokeError::Limited { .. } if error.is_lack_of_capacity() => AttemptOutcome::NoCapacity,
         InvokeError::Throttled { .. } | InvokeError::Limited { .. } => AttemptOutcome::Throttled,
         // `Deleted` is retried like a system error, because it comes from this gateway's catalog,
         // which may be stale. The next attempt queries a controller.
         InvokeError::Deleted
-        | InvokeError::WaitedTooLong
-        | InvokeError::NoWorker
         | InvokeError::NoProvider(_)
         | InvokeError::NotRunnable(_)
         | InvokeError::Superseded
         | InvokeError::Lost
-        | InvokeError::MemoryPressure
         | InvokeError::NoResponse => AttemptOutcome::SystemError,
     }
 }

@@ -61,8 +61,7 @@ pub fn may_call(
             region: rules.region,
             unix_ms: rules.unix_ms,
         };
-        // For the root user of another account, only the function's resource policy decides. The
-        // root user of the function's own account may do everything.
+        // For the root user of another account, only the function's resource policy decides.
         if caller.is_root() && !access.is_own {
             return Ok(authority::resource_policy_allows(
                 rules.directory,
@@ -197,7 +196,7 @@ mod tests {
             source: None,
             issued_ms: None,
             lacks_mfa: false,
-            root_key_id: None,
+            key: None,
         };
         assert!(!may(&url(UrlAuth::AwsIam, &[]), Some(&user), false));
         let arn = user.arn();

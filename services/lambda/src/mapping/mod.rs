@@ -5,6 +5,7 @@
 //! mapping. `queue` has the rules for the messages of a queue, `stream` those for the records of
 //! streams and topics, `rabbit` those for the messages of RabbitMQ. `delivery` has the batches and
 //! outcomes that readers exchange with functions and pipes. `metrics` has CloudWatch's metrics.
+//! `visibility` decides when a delayed batch of a queue is kept invisible.
 
 pub mod delivery;
 mod filter;
@@ -15,6 +16,7 @@ pub mod queue;
 pub mod rabbit;
 mod step;
 pub mod stream;
+pub mod visibility;
 
 use std::collections::BTreeMap;
 

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hearth_core::ids::AccountId;
+use hearth_core::share::Share;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -21,8 +22,6 @@ const WITH_FIRST_KIB: usize = 2 * ALL_KIB;
 /// The memory reserved for one batch until its size is known, in KiB. It is small, because readers
 /// of empty queues reserve it too.
 const BATCH_KIB: usize = 64;
-/// An account may use at most this many times the memory that is still free.
-const SHARE: usize = 3;
 
 /// The memory in use, in KiB.
 #[derive(Debug, Default)]
@@ -38,7 +37,7 @@ impl MemoryUsage {
         let max = if is_first { WITH_FIRST_KIB } else { ALL_KIB };
         let own = self.accounts.get(account).copied().unwrap_or_default();
         let free = max.saturating_sub(self.all + BATCH_KIB);
-        own + BATCH_KIB <= SHARE * free
+        (own + BATCH_KIB) as u64 <= Share::THREE_QUARTERS.limit(free as u64)
     }
 
     fn add(&mut self, account: &AccountId, kib: usize) {

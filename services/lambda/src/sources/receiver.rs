@@ -6,6 +6,7 @@ use hearth_aws_client::Sender;
 use hearth_core::events::FunctionKey;
 use hearth_core::ids::{AccountId, UnixMs};
 use hearth_core::name::FunctionRef;
+use hearth_kit::{CallError, WorkKind};
 use hearth_records::Trigger;
 use hearth_routing::lineage::LineageId;
 use hearth_routing::{InvocationOrigin, InvokeOutcome};
@@ -151,6 +152,26 @@ impl EventReceiver {
         }
     }
 
+    /// Returns the identity that hides and deletes received messages. It works while the account is
+    /// suspended, because those messages would otherwise run again.
+    pub(super) fn settling_sender<'a>(
+        &'a self,
+        events: &'a EventRunner,
+        role: &'a str,
+    ) -> Sender<'a> {
+        let mut sender = self.sender(events, role);
+        sender.session = sender.session.map(|cx| cx.for_work(WorkKind::Maintenance));
+        sender
+    }
+
+    /// Waits until a batch of `bytes` is within its account's rate. It keeps no share, because the
+    /// reader has reserved the batch's memory, and the function's concurrency limits the batches.
+    async fn admit(&self, events: &EventRunner, bytes: usize) -> Result<(), CallError> {
+        let cx = events.context(&self.key.account, "")?;
+        drop(cx.for_work(WorkKind::Background).admit(bytes).await?);
+        Ok(())
+    }
+
     /// Delivers one event and waits for it to complete.
     pub(super) async fn run(
         &self,
@@ -160,6 +181,12 @@ impl EventReceiver {
     ) -> (AttemptOutcome, Option<ReceiverResponse>) {
         let pipe = match found {
             ResolvedReceiver::Function(found) => {
+                if let Err(error) = self.admit(events, sent.batch.event.len()).await {
+                    let what = "the function cannot be invoked";
+                    self.monitor.warn(what, &error.to_string());
+                    return (AttemptOutcome::NoCapacity, None);
+                }
+
                 self.monitor
                     .count(events, Activity::Invoked(sent.batch.records.len()));
                 let run = RunParams {
@@ -171,7 +198,9 @@ impl EventReceiver {
                     origin: sent.origin,
                 };
                 let (end, outcome) = run::run(events, run, found).await;
-                if outcome.is_none() && end != AttemptOutcome::Throttled {
+                let is_throttle =
+                    matches!(end, AttemptOutcome::Throttled | AttemptOutcome::NoCapacity);
+                if outcome.is_none() && !is_throttle {
                     let what = "the function cannot be invoked";
                     self.monitor.warn(what, &format!("{end:?}"));
                 }

@@ -4,13 +4,17 @@
 
 use bytes::Bytes;
 use hearth_events::ConnectionParameters;
-use hearth_kit::{AccessQuery, CallError, Context};
+use hearth_kit::{AccessQuery, CallError, Context, Reservation};
 use http::{HeaderMap, Request, Response, Uri};
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value, json};
 
+use super::endpoint::Endpoint;
 use crate::calls::CallScope;
-use crate::language::data::{Failure, PAYLOAD_MAX_BYTES, Payload, RUNTIME, as_text};
+use crate::language::data::{
+    DATA_LIMIT_EXCEEDED, Failure, PAYLOAD_MAX_BYTES, Payload, RUNTIME, TASK_FAILED, as_text,
+};
+use crate::memory;
 use crate::model::{InspectionDataRequest, InspectionDataResponse};
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
@@ -58,6 +62,14 @@ const API_FIELDS: [&str; 9] = [
     "Stage",
 ];
 
+/// The maximum size of the headers, the query and the form, in which each value has a copy of its name.
+/// The limit is Hearth's own.
+const FIELDS_MAX_BYTES: usize = 1 << 20;
+/// The size of a field without its name and its value.
+const FIELD_BYTES: usize = 16;
+/// The memory of a request for each byte of its fields: their copies, with and without escapes.
+const FIELD_COPIES: usize = 16;
+
 type Pairs = Vec<(String, String)>;
 
 /// The request and the response of an HTTP task, for `TestState`.
@@ -98,6 +110,40 @@ fn pairs(object: &Value) -> Pairs {
             .map(move |one| (name.clone(), as_text(one)))
     });
     each.collect()
+}
+
+/// Returns the size of the fields that [`pairs`] or [`flatten`] makes of a value, at most.
+fn fields_bytes(name_bytes: usize, value: &Value) -> usize {
+    // An index or a name is in brackets.
+    let inner = |key_bytes: usize, inner| fields_bytes(name_bytes + key_bytes + 2, inner);
+    name_bytes
+        + FIELD_BYTES
+        + match value {
+            Value::Object(members) => members
+                .iter()
+                .map(|(key, member)| inner(key.len(), member))
+                .sum(),
+            Value::Array(items) => items.iter().map(|item| inner(0, item)).sum(),
+            Value::String(text) => text.len(),
+            _ => 0,
+        }
+}
+
+/// Checks the size of a request's fields before they are created, and reserves their memory.
+fn reserve_fields(cx: &Context, input: &Value) -> Result<Reservation, Failure> {
+    let is_form = input["Transform"]["RequestBodyEncoding"] == "URL_ENCODED";
+    let names = ["Headers", "QueryParameters"]
+        .into_iter()
+        .chain(is_form.then_some("RequestBody"));
+    let bytes: usize = names.map(|name| fields_bytes(0, &input[name])).sum();
+    if bytes > FIELDS_MAX_BYTES {
+        let cause = format!(
+            "The headers, the query and the form of the request exceed {FIELDS_MAX_BYTES} bytes."
+        );
+        return Err(Failure::new(DATA_LIMIT_EXCEEDED, cause));
+    }
+    memory::reserve(cx, FIELD_COPIES * bytes)
+        .map_err(|error| Failure::new(TASK_FAILED, error.message()))
 }
 
 fn form(pairs: &Pairs) -> String {
@@ -255,6 +301,7 @@ impl Draft {
             request.header(name, value)
         });
         request
+            .extension(super::RESULT_PREFIX)
             .body(Bytes::from(body))
             .map_err(|error| invalid(format!("The request is not valid: {error}")))
     }
@@ -298,7 +345,8 @@ async fn authorize(
     cx: &Context,
     scope: &CallScope,
     input: &Value,
-    draft: &Draft,
+    endpoint: &Endpoint,
+    method: &str,
 ) -> Result<ConnectionParameters, Failure> {
     let arn = [&input["InvocationConfig"], &input["Authentication"]]
         .into_iter()
@@ -307,8 +355,8 @@ async fn authorize(
         invalid("The field 'InvocationConfig.ConnectionArn' is required but was missing")
     })?;
     let context = &[
-        ("states:httpendpoint", draft.url.as_str()),
-        ("states:httpmethod", draft.method.as_str()),
+        ("states:httpendpoint", endpoint.as_str()),
+        ("states:httpmethod", method),
     ];
     let allowed = cx.permissions.check_access(&AccessQuery {
         context,
@@ -351,8 +399,12 @@ pub(super) async fn invoke(
     scope: &CallScope,
     input: &Value,
 ) -> Result<Value, Failure> {
+    let _memory = reserve_fields(cx, input)?;
     let mut draft = Draft::new(input, &HTTP_FIELDS)?;
-    let connection = authorize(cx, scope, input, &draft).await?;
+    let endpoint = Endpoint::parse(&draft.url)
+        .map_err(|problem| invalid(format!("The field 'ApiEndpoint' {problem}.")))?;
+    let connection = authorize(cx, scope, input, &endpoint, &draft.method).await?;
+    endpoint.as_str().clone_into(&mut draft.url);
     draft.headers.push((
         "user-agent".to_owned(),
         format!("Amazon|StepFunctions|HttpInvoke|{}", cx.region),
@@ -376,7 +428,7 @@ pub(super) async fn invoke(
     }
     let response = cx
         .platform
-        .fetch(cx.account(), complete.finish(&input["Transform"])?)
+        .fetch(cx, complete.finish(&input["Transform"])?)
         .await;
     // The message is left out, because it may quote a URL with the connection's secrets.
     let response = response.map_err(|failure| {
@@ -407,6 +459,7 @@ pub(super) async fn invoke(
 
 /// Calls an API of this cluster.
 pub(super) async fn invoke_api(cx: &Context, input: &Value) -> Result<Value, Failure> {
+    let _memory = reserve_fields(cx, input)?;
     let mut draft = Draft::new(input, &API_FIELDS)?;
     // Harmless: an endpoint that is no host name is reported below.
     let host = draft
@@ -417,7 +470,9 @@ pub(super) async fn invoke_api(cx: &Context, input: &Value) -> Result<Value, Fai
     let id = host
         .as_deref()
         .and_then(|host| host.split_once(".execute-api."))
-        .map(|(id, _)| id);
+        .map(|(id, _)| id)
+        // With a dot, the request's host would be that of another service.
+        .filter(|id| !id.contains('.'));
     let id = id.ok_or_else(|| {
         invalid(
             "The field 'ApiEndpoint' must have the form API_ID.execute-api.REGION.amazonaws.com.",
@@ -449,7 +504,7 @@ pub(super) async fn invoke_api(cx: &Context, input: &Value) -> Result<Value, Fai
         }
         Some(other) => return Err(invalid(format!("The AuthType {other} is not valid."))),
     }
-    let response = cx.platform.relay(&cx.platform.address(), request).await;
+    let response = cx.platform.relay(cx, &cx.platform.address(), request).await;
     let response = response
         .map_err(|failure| Failure::new("ApiGateway.SdkClientException", failure.message))?;
     let mut output = result(&response, |status| format!("ApiGateway.{status}"))?;

@@ -2,9 +2,11 @@
 //! <https://docs.aws.amazon.com/step-functions/latest/dg/integrate-services.html>.
 //!
 //! This file has the optimized integrations. `sdk` calls any operation by its model, `s3` the
-//! operations of S3, and `http` web servers and API Gateway. `reader` reads the items of a `Map`.
+//! operations of S3, and `http` web servers and API Gateway. `endpoint` has the URL of an HTTP task,
+//! and `reader` reads the items of a `Map`.
 
 mod dynamodb;
+mod endpoint;
 pub(crate) mod http;
 pub(crate) mod reader;
 pub(crate) mod s3;
@@ -13,21 +15,20 @@ pub(crate) mod sdk;
 use hearth_aws_protocol::model::Operation;
 use hearth_aws_protocol::validate::upper_camel;
 use hearth_core::Arn;
-use hearth_core::iam::SessionAttributes;
 use hearth_kit::requests::AssumeRole;
-use hearth_kit::{CallError, Context, InputMembers};
+use hearth_kit::{CallError, Context, InputMembers, ResponsePrefix, StoredCaller};
 use serde_json::{Map, Value, json};
 
 use crate::calls::CallScope;
 use crate::execution::Parent;
 use crate::executions::{self, StartArguments};
-use crate::language::data::{Failure, Payload, RUNTIME, TASK_FAILED};
+use crate::language::data::{Failure, PAYLOAD_MAX_BYTES, Payload, RUNTIME, TASK_FAILED};
 use crate::language::definition::StateKind;
 use crate::language::items::MapRunRequest;
 use crate::language::resource::{Integration, Pattern, Resource};
 use crate::language::run::TaskResult;
 use crate::language::step::{Call, CallRequest};
-use crate::names::{self, task_request_id};
+use crate::names::{self, TaskToken, task_request_id};
 use crate::{PRINCIPAL, activities, map_run, telemetry};
 
 /// The optimized integrations: the service and the action in the ARN, whether they can wait for a task
@@ -45,6 +46,13 @@ const OPTIMIZED: [(&str, &str, bool, &str); 11] = [
     ("sqs", "sendMessage", true, "AmazonSQS"),
     ("states", "startExecution", true, "AWSStepFunctions"),
 ];
+
+/// The part of a body that is enough to tell that it exceeds the limit of a task's result.
+const RESULT_PREFIX: ResponsePrefix = ResponsePrefix(PAYLOAD_MAX_BYTES + 1);
+/// The longest response of a function that is parsed. Its spaces and escapes may exceed the limit.
+const PARSED_MAX_BYTES: usize = 4 * PAYLOAD_MAX_BYTES;
+/// "PutEvents: maximum number of 10 entries."
+const ENTRIES_MAX: usize = 10;
 
 /// A function that returns an operation of a service of the cluster.
 pub(crate) type FindOperation<'a> = &'a dyn Fn(&str, &str) -> Option<&'static Operation>;
@@ -146,7 +154,7 @@ async fn task_context(
         .ok_or_else(|| denied("It is not the ARN of a role."))?;
     Ok(session
         .in_account(&owner)
-        .resume_as(Some(role), &SessionAttributes::default()))
+        .resume_as(&StoredCaller::role(role)))
 }
 
 /// Checks that a role may start the children of a Map Run, and redrive them if it has to.
@@ -201,7 +209,12 @@ pub(crate) async fn call(cx: &Context, scope: &CallScope, call: &Call) -> TaskRe
         cx.platform.operation(service, name)
     })
     .map_err(|message| Failure::new(TASK_FAILED, message))?;
-    let mut session = task_context(cx, scope, role.as_deref()).await?;
+    // No permission guards the tasks of an activity, so only the state machine's own account may have
+    // it. The role of `Credentials` could be in another one.
+    let role = role
+        .as_deref()
+        .filter(|_| !matches!(resource, Resource::Activity(_)));
+    let mut session = task_context(cx, scope, role).await?;
     let span = telemetry::TaskSpan::start(cx, scope);
     session.request.id = task_request_id(&scope.identity.execution_arn, call.event);
     session.request.trace_id.clone_from(&span.header);
@@ -214,21 +227,16 @@ pub(crate) async fn call(cx: &Context, scope: &CallScope, call: &Call) -> TaskRe
             let input = json!({"FunctionName": arn, "Payload": arguments});
             let response = invoke(&session, input).await?;
             let text = response["Payload"].as_str().unwrap_or_default();
-            Ok(Payload::from_text(text).unwrap_or_else(|| Payload::from(&Value::from(text))))
+            let result = (text.len() <= PAYLOAD_MAX_BYTES).then(|| {
+                Payload::from_text(text).unwrap_or_else(|| Payload::from(&Value::from(text)))
+            });
+            result.ok_or_else(|| Failure::data_limit(arn))
         }
         Resource::Activity(arn) => {
             let queued = activities::enqueue(&session, arn, &token, &call.secret).await;
-            let failed = |error: hearth_kit::Error| {
-                Failure::new(
-                    if error.status().is_server_error() {
-                        TASK_FAILED
-                    } else {
-                        RUNTIME
-                    },
-                    error.message(),
-                )
-            };
-            queued.map(|()| Payload::array([])).map_err(failed)
+            queued
+                .map(|()| Payload::array([]))
+                .map_err(activity_failure)
         }
         Resource::Integration(integration) => {
             let arguments = arguments.parse().map_err(|fault| fault.into_failure(""))?;
@@ -240,11 +248,22 @@ pub(crate) async fn call(cx: &Context, scope: &CallScope, call: &Call) -> TaskRe
                 token,
             ))
             .await
-            .map(|output| Payload::from(&output))
+            .and_then(|output| {
+                let result = Payload::within(&output, PAYLOAD_MAX_BYTES);
+                result.ok_or_else(|| Failure::data_limit(&integration.service))
+            })
         }
     };
     span.finish(cx, scope, &call.state, result.is_err()).await;
     result
+}
+
+fn activity_failure(error: hearth_kit::Error) -> Failure {
+    let is_retryable = error.status().is_server_error();
+    Failure::new(
+        if is_retryable { TASK_FAILED } else { RUNTIME },
+        error.message(),
+    )
 }
 
 async fn call_integration(
@@ -279,13 +298,7 @@ async fn call_integration(
             }
             let mut output = invoke(cx, input).await?;
             let text = output["Payload"].as_str().unwrap_or_default();
-            let parsed = Payload::from_text(text)
-                .filter(|_| !is_event)
-                .map(|payload| payload.parse())
-                .transpose();
-            output["Payload"] = parsed
-                .map_err(|fault| fault.into_failure(""))?
-                .unwrap_or_else(|| text.into());
+            output["Payload"] = function_result(text, is_event, integration.pattern)?;
             output
         }
         "states" => Box::pin(start_nested(cx, integration, input, token))
@@ -298,6 +311,7 @@ async fn call_integration(
                 .as_array_mut()
                 .into_iter()
                 .flatten()
+                .take(ENTRIES_MAX)
                 .filter(|entry| entry.is_object())
             {
                 entry["Resources"] = entry["Resources"]
@@ -331,6 +345,21 @@ async fn call_integration(
         members.sort_keys();
     }
     Ok(output)
+}
+
+/// Returns the `Payload` in the result of `lambda:invoke`.
+fn function_result(text: &str, is_event: bool, pattern: Pattern) -> Result<Value, Failure> {
+    match pattern {
+        // The task's result comes with its token, so it must not fail for this one.
+        Pattern::Callback if text.len() > PAYLOAD_MAX_BYTES / 2 => return Ok(Value::Null),
+        _ if text.len() > PARSED_MAX_BYTES => return Err(Failure::data_limit("lambda")),
+        _ => {}
+    }
+    let parsed = Payload::from_text(text).filter(|_| !is_event);
+    let parsed = parsed.map(|payload| payload.parse()).transpose();
+    Ok(parsed
+        .map_err(|fault| fault.into_failure(""))?
+        .unwrap_or_else(|| text.into()))
 }
 
 /// Invokes a function. The `Payload` of the input and of the output is JSON text.
@@ -377,6 +406,10 @@ async fn start_nested(
         return Err(invalid_arguments("The parameters must be an object."));
     };
     let members = InputMembers::from(members);
+    let input = members.named.get("input").and_then(Value::as_str);
+    let _admission = cx.admit(input.map_or(0, str::len)).await?;
+    let cx = &*cx.within_call();
+
     let service = cx
         .platform
         .services()
@@ -404,11 +437,16 @@ async fn start_nested(
     if matches!(integration.pattern, Pattern::Sync | Pattern::SyncJson) {
         // The task's result has the child's input and output.
         start.workflow.check_readable(cx).await?;
-        let stop = crate::MODEL
-            .operation("StopExecution")
-            .expect("the model has its operations");
+        let [describe, stop] = ["DescribeExecution", "StopExecution"].map(|name| {
+            let operation = crate::MODEL.operation(name);
+            operation.expect("the model has its operations")
+        });
         let arn = names::execution_arn(cx, &start.request.key);
         let members = InputMembers::from(Map::from_iter([("executionArn".to_owned(), arn.into())]));
+        // AWS learns the result from events within an account, and by polling from another account.
+        if TaskToken::parse(&token).is_none_or(|token| token.account != *cx.account()) {
+            service.authorize(cx, describe, &members).await?;
+        }
         let may_stop = match service.authorize(cx, stop, &members).await {
             Err(error) if error.status().is_server_error() => return Err(error.into()),
             decision => decision.is_ok(),

@@ -4,13 +4,15 @@ use std::collections::VecDeque;
 
 use csv_core::ReadRecordResult;
 use hearth_core::json;
-use hearth_kit::{CallError, Context};
-use serde_json::{Map, Value, json};
+use hearth_kit::{CallError, Context, Error, Reservation};
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
 
 use super::s3;
 use crate::language::data::{Failure, Fault, Payload, parse_timestamp};
 use crate::language::definition::{InputFormat, ItemReader};
-use crate::language::items::{self, Item, MapRunRequest, RawItem};
+use crate::language::items::{Item, MapRunRequest, RawItem};
+use crate::memory;
 
 /// The size of the pieces in which an object is read.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -19,8 +21,12 @@ const ITEM_MAX_BYTES: usize = 8 << 20;
 /// The maximum size of a JSON document, which is read as a whole. The limit is Hearth's own.
 const DOCUMENT_MAX_BYTES: usize = 64 << 20;
 /// The number of items that are parsed at a time.
-const ITEMS_AT_A_TIME: usize = 100;
+const ITEMS_AT_A_TIME: usize = 1_000;
 const COLUMNS_MAX: usize = 10_000;
+/// The memory for each byte of a document: the growing buffer, and an item or a name from it.
+const DOCUMENT_COPIES: usize = 3;
+/// The same for lines and rows, whose bytes may need escapes or replacement characters.
+const LINE_COPIES: usize = 16;
 /// The first bytes of gzip and Zstandard, whose files would also be valid CSV.
 const COMPRESSION_MAGIC: [&[u8]; 2] = [b"\x1f\x8b", b"\x28\xb5\x2f\xfd"];
 
@@ -39,11 +45,46 @@ fn unparsed(fault: Fault) -> Failure {
     failed(fault.into_failure("").cause.unwrap_or_default())
 }
 
-/// Converts the bytes of one object to items.
+fn too_large() -> Failure {
+    failed("An item or a JSON document is too large. A large data set needs JSON Lines or CSV.")
+}
+
+fn invalid_json() -> Failure {
+    failed("The object is not valid JSON.")
+}
+
+/// The reason why a reader has stopped early.
+#[derive(Debug)]
+pub(crate) enum ReadError {
+    /// The Map Run fails.
+    Failure(Failure),
+    /// The job must be repeated.
+    Interruption(Error),
+}
+
+impl From<Failure> for ReadError {
+    fn from(failure: Failure) -> Self {
+        Self::Failure(failure)
+    }
+}
+
+impl From<Error> for ReadError {
+    fn from(error: Error) -> Self {
+        Self::Interruption(error)
+    }
+}
+
+/// Converts the bytes of one object to items. An item takes up to 40 times the memory of its bytes,
+/// so they are converted one at a time.
 pub(crate) struct Parser {
     format: InputFormat,
-    /// The bytes that are not converted yet.
+    /// The bytes that have arrived, of which those from `at` on are not converted yet.
     pending: Vec<u8>,
+    at: usize,
+    /// Whether the last piece has arrived.
+    is_complete: bool,
+    /// The opening bracket of a document's items, once `at` is behind it.
+    bracket: Option<u8>,
     csv: csv_core::Reader,
     /// Whether the next byte of a CSV file follows a backslash.
     is_escaped: bool,
@@ -62,78 +103,118 @@ impl Parser {
         Self {
             format,
             pending: Vec::new(),
+            at: 0,
+            is_complete: false,
+            bracket: None,
             csv,
             is_escaped: false,
             fields: Default::default(),
         }
     }
 
-    /// Returns the items that a piece of the object completes.
-    pub(crate) fn push(&mut self, piece: &[u8], is_last: bool) -> Result<Vec<RawItem>, Failure> {
-        let is_document = matches!(self.format, InputFormat::Json { .. });
-        if self.pending.len() + self.fields.0.len()
-            > if is_document {
-                DOCUMENT_MAX_BYTES
-            } else {
-                ITEM_MAX_BYTES
-            }
-        {
-            return Err(failed(
-                "An item or a JSON document is too large. A large data set needs JSON Lines or CSV.",
-            ));
-        }
-        let invalid = || failed("The object is not valid JSON.");
+    /// Returns the memory that the parser needs with one more piece.
+    fn bytes_with_piece(&self) -> usize {
+        let bytes = self.pending.len() - self.at + self.fields.0.len() + CHUNK_BYTES;
         match &self.format {
-            InputFormat::Csv { .. } => {
-                let mut items = self.push_csv(piece, false)?;
-                items.extend(
-                    is_last
-                        .then(|| self.push_csv(&[], true))
-                        .transpose()?
-                        .into_iter()
-                        .flatten(),
-                );
-                Ok(items)
-            }
-            InputFormat::JsonLines => {
-                self.pending.extend(piece);
-                let end = if is_last {
-                    self.pending.len()
-                } else {
-                    self.pending
-                        .iter()
-                        .rposition(|byte| *byte == b'\n')
-                        .unwrap_or(0)
-                };
-                let lines: Vec<u8> = self.pending.drain(..end).collect();
-                let lines = String::from_utf8_lossy(&lines);
-                let lines = lines.lines().filter(|line| !line.trim().is_empty());
-                lines
-                    .map(|line| Ok((None, Payload::from_text(line).ok_or_else(invalid)?)))
-                    .collect()
-            }
-            InputFormat::Json { pointer } => {
-                self.pending.extend(piece);
-                if !is_last {
-                    return Ok(Vec::new());
-                }
-                let text =
-                    String::from_utf8(std::mem::take(&mut self.pending)).map_err(|_| invalid())?;
-                json::is_well_formed(&text)
-                    .then(|| collection(&text, pointer))
-                    .ok_or_else(invalid)?
+            InputFormat::Json { .. } => DOCUMENT_COPIES * bytes,
+            InputFormat::JsonLines => LINE_COPIES * bytes,
+            InputFormat::Csv { headers, .. } => {
+                LINE_COPIES * (bytes + headers.iter().flatten().map(String::len).sum::<usize>())
             }
         }
     }
 
-    fn push_csv(&mut self, mut piece: &[u8], is_end: bool) -> Result<Vec<RawItem>, Failure> {
-        let (mut items, mut output, mut ends) = (Vec::new(), vec![0; 16 << 10], [0; 64]);
+    /// Adds a piece of the object. The items of earlier pieces must have been taken.
+    pub(crate) fn push(&mut self, piece: &[u8], is_last: bool) -> Result<(), Failure> {
+        self.pending.drain(..std::mem::take(&mut self.at));
+        let max = match self.format {
+            InputFormat::Json { .. } => DOCUMENT_MAX_BYTES,
+            InputFormat::JsonLines | InputFormat::Csv { .. } => ITEM_MAX_BYTES,
+        };
+        if self.pending.len() + self.fields.0.len() > max {
+            return Err(too_large());
+        }
+        self.pending.extend(piece);
+        self.is_complete = is_last;
+        Ok(())
+    }
+
+    /// Returns the next item, or `None` if the pieces so far have no more.
+    pub(crate) fn next_item(&mut self) -> Result<Option<RawItem>, Failure> {
+        match self.format {
+            InputFormat::Csv { .. } => self.next_row(),
+            InputFormat::JsonLines => self.next_line(),
+            InputFormat::Json { .. } if self.is_complete => self.next_value(),
+            InputFormat::Json { .. } => Ok(None),
+        }
+    }
+
+    fn next_items(&mut self) -> Result<VecDeque<RawItem>, Failure> {
+        let (mut items, mut bytes) = (VecDeque::new(), 0);
+        while items.len() < ITEMS_AT_A_TIME
+            && bytes < CHUNK_BYTES
+            && let Some(item) = self.next_item()?
+        {
+            bytes += item.0.as_ref().map_or(0, String::len) + item.1.len();
+            items.push_back(item);
+        }
+        Ok(items)
+    }
+
+    fn next_line(&mut self) -> Result<Option<RawItem>, Failure> {
+        for line in self.pending[self.at..].split_inclusive(|byte| *byte == b'\n') {
+            if !self.is_complete && !line.ends_with(b"\n") {
+                break;
+            }
+            self.at += line.len();
+            let line = String::from_utf8_lossy(line);
+            if !line.trim().is_empty() {
+                return Ok(Some((
+                    None,
+                    Payload::from_text(&line).ok_or_else(invalid_json)?,
+                )));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the next item of the array or the object at the format's JSON pointer.
+    fn next_value(&mut self) -> Result<Option<RawItem>, Failure> {
+        let mut cursor = DocumentCursor(&self.pending[self.at..]);
+        if let (None, InputFormat::Json { pointer }) = (self.bracket, &self.format) {
+            if !str::from_utf8(&self.pending).is_ok_and(json::is_well_formed) {
+                return Err(invalid_json());
+            }
+            let found = cursor.enter_pointer(pointer);
+            self.bracket =
+                Some(found.ok_or_else(|| failed("Attempting to map over non-iterable node."))?);
+        }
+        let key = (self.bracket == Some(b'{'))
+            .then(|| cursor.name())
+            .flatten();
+        let value = cursor.value();
+        self.at = self.pending.len() - cursor.0.len();
+        match value {
+            Some(text) if text.len() + key.as_ref().map_or(0, String::len) > ITEM_MAX_BYTES => {
+                Err(too_large())
+            }
+            Some(text) => Ok(Some((
+                key,
+                Payload::from_text(text).ok_or_else(invalid_json)?,
+            ))),
+            None => Ok(None),
+        }
+    }
+
+    fn next_row(&mut self) -> Result<Option<RawItem>, Failure> {
+        let (mut output, mut ends) = ([0; 128], [0; 64]);
         // The library takes an empty input for the end of the file.
-        while !piece.is_empty() || is_end {
+        while self.at < self.pending.len() || self.is_complete {
+            let piece = &self.pending[self.at..];
             let escaped = piece.first().filter(|_| self.is_escaped);
             self.is_escaped = escaped.is_none() && piece.first() == Some(&b'\\');
             if self.is_escaped {
-                piece = &piece[1..];
+                self.at += 1;
                 continue;
             }
             // The library has escapes only within quotes, so it gets a letter for an escaped byte.
@@ -152,31 +233,25 @@ impl Parser {
             if let Some(byte) = escaped {
                 output[0] = *byte;
             }
-            piece = &piece[read..];
+            self.at += read;
             self.fields.0.extend(&output[..written]);
             self.fields.1.extend(&ends[..ended]);
             match result {
                 _ if self.fields.1.len() > COLUMNS_MAX => {
                     return Err(failed("A row of the CSV file has too many columns."));
                 }
-                ReadRecordResult::Record => items.extend(self.take_record()),
+                ReadRecordResult::Record => {
+                    if let Some(item) = self.take_record() {
+                        return Ok(Some(item));
+                    }
+                }
                 ReadRecordResult::End => break,
                 ReadRecordResult::InputEmpty
                 | ReadRecordResult::OutputFull
                 | ReadRecordResult::OutputEndsFull => {}
             }
-            if items
-                .iter()
-                .rev()
-                .take(1)
-                .any(|(_, item): &RawItem| item.len() * items.len() > 4 * ITEM_MAX_BYTES)
-            {
-                return Err(failed(
-                    "The headers of the CSV file are too large for its rows.",
-                ));
-            }
         }
-        Ok(items)
+        Ok(None)
     }
 
     /// Returns the complete record as an item, unless it has the headers.
@@ -209,31 +284,56 @@ impl Parser {
     }
 }
 
-/// Returns the items of the array or the object at a JSON pointer.
-fn collection(document: &str, pointer: &str) -> Result<Vec<RawItem>, Failure> {
-    let steps: Vec<String> = pointer
-        .split('/')
-        .skip(1)
-        .map(|step| step.replace("~1", "/").replace("~0", "~"))
-        .collect();
-    let range = json::select(
-        document,
-        &steps.iter().map(String::as_str).collect::<Vec<_>>(),
-    )
-    .pop();
-    let text = range.map_or("", |range| document[range].trim());
-    if text.starts_with('[') {
-        return Ok(json::select(text, &["*"])
-            .into_iter()
-            .filter_map(|range| Some((None, Payload::from_text(&text[range])?)))
-            .collect());
+/// The rest of a well-formed JSON document.
+struct DocumentCursor<'a>(&'a [u8]);
+
+impl<'a> DocumentCursor<'a> {
+    /// Moves to the next value or closing bracket.
+    fn skip_separators(&mut self) {
+        let is_separator = |byte: &&u8| byte.is_ascii_whitespace() || b",:".contains(byte);
+        self.0 = &self.0[self.0.iter().take_while(is_separator).count()..];
     }
-    let members = text
-        .starts_with('{')
-        .then(|| json::from_str::<Map<String, Value>>(text));
-    let members = members.ok_or_else(|| failed("Attempting to map over non-iterable node."))?;
-    let members = members.map_err(|_| failed("The JSON object has too many values."))?;
-    Ok(items::members(&members))
+
+    /// Reads a value. Returns `None` at the end of an array or an object.
+    fn value(&mut self) -> Option<&'a str> {
+        self.skip_separators();
+        let mut values = serde_json::Deserializer::from_slice(self.0).into_iter::<&RawValue>();
+        // Harmless: the only thing in such a document that is no value is a closing bracket.
+        let value = values.next()?.ok()?;
+        self.0 = &self.0[values.byte_offset()..];
+        Some(value.get())
+    }
+
+    fn name(&mut self) -> Option<String> {
+        // Harmless: this parser accepts any string.
+        json::from_accepted(self.value()?.as_bytes()).ok()
+    }
+
+    /// Moves into the array or the object that follows, and returns its opening bracket.
+    fn enter(&mut self) -> Option<u8> {
+        self.skip_separators();
+        let (bracket, rest) = self.0.split_first()?;
+        self.0 = rest;
+        b"[{".contains(bracket).then_some(*bracket)
+    }
+
+    /// Like [`Self::enter`], for the value at a JSON pointer.
+    fn enter_pointer(&mut self, pointer: &str) -> Option<u8> {
+        for step in pointer.split('/').skip(1) {
+            let step = step.replace("~1", "/").replace("~0", "~");
+            if self.enter()? == b'{' {
+                while self.name()? != step {
+                    self.value()?;
+                }
+            } else {
+                // Harmless: an array has no member with a name.
+                for _ in 0..step.parse::<usize>().ok()? {
+                    self.value()?;
+                }
+            }
+        }
+        self.enter()
+    }
 }
 
 /// An object that is being read.
@@ -243,9 +343,11 @@ struct OpenObject {
     /// The version that the first piece had.
     etag: Option<String>,
     parser: Parser,
+    memory: Reservation,
 }
 
-pub(crate) struct Reader {
+pub(crate) struct Reader<'a> {
+    cx: &'a Context,
     /// The state machine's role. Only a reader of S3 needs it.
     role: Result<Context, CallError>,
     /// The input of the next `ListObjectsV2`, or of `GetObject`.
@@ -259,8 +361,9 @@ pub(crate) struct Reader {
     source: Option<String>,
 }
 
-impl Reader {
+impl<'a> Reader<'a> {
     pub(crate) fn new(
+        cx: &'a Context,
         settings: Option<&ItemReader>,
         request: &MapRunRequest,
         role: Result<Context, CallError>,
@@ -277,6 +380,7 @@ impl Reader {
             .filter(|_| !has_more_keys)
             .map(|_| arguments["Key"].as_str().unwrap_or_default().to_owned());
         Ok(Self {
+            cx,
             role,
             format: settings.and_then(|settings| settings.format.clone()),
             has_more_keys,
@@ -289,16 +393,30 @@ impl Reader {
     }
 
     /// Returns the next items, or `None` after the last.
-    pub(crate) async fn next(&mut self) -> Result<Option<Vec<Item>>, Failure> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<Item>>, ReadError> {
         while self.ready.is_empty() {
-            if let Some(object) = self.object.take() {
-                self.read(object).await?;
+            if let Some(mut object) = self.object.take() {
+                let items;
+                (items, object) = self
+                    .cx
+                    .compute(move || (object.parser.next_items(), object))
+                    .await?;
+                self.ready = items?;
+                if self.ready.is_empty() {
+                    if object.parser.is_complete {
+                        continue;
+                    }
+                    memory::grow_to(&mut object.memory, object.parser.bytes_with_piece())?;
+                    self.read(&mut object).await?;
+                }
+                self.object = Some(object);
             } else if let Some((key, format)) = self.keys.pop_front().zip(self.format.clone()) {
                 self.object = Some(OpenObject {
                     key,
                     offset: 0,
                     etag: None,
                     parser: Parser::new(format),
+                    memory: self.cx.reservation(),
                 });
             } else if self.has_more_keys {
                 self.list().await?;
@@ -306,19 +424,12 @@ impl Reader {
                 return Ok(None);
             }
         }
-        let (mut items, mut bytes) = (Vec::new(), 0);
-        while items.len() < ITEMS_AT_A_TIME
-            && bytes < CHUNK_BYTES
-            && let Some((key, text)) = self.ready.pop_front()
-        {
-            bytes += text.len();
-            items.push(Item {
-                value: text.parse().map_err(unparsed)?,
-                key,
-                source: self.source.clone(),
-            });
-        }
-        Ok(Some(items))
+        let items = self.ready.drain(..self.ready.len().min(ITEMS_AT_A_TIME));
+        let item = |item: RawItem| Item {
+            source: self.source.clone(),
+            ..item.into()
+        };
+        Ok(Some(items.map(item).collect()))
     }
 
     fn bucket(&self) -> &str {
@@ -353,7 +464,8 @@ impl Reader {
         Ok(())
     }
 
-    async fn read(&mut self, mut object: OpenObject) -> Result<(), Failure> {
+    /// Gives the next piece of an object to its parser.
+    async fn read(&mut self, object: &mut OpenObject) -> Result<(), Failure> {
         let role = self.role.clone().map_err(call_failed)?;
         let range = format!(
             "bytes={}-{}",
@@ -367,7 +479,7 @@ impl Reader {
         if let Some(etag) = &object.etag {
             input["IfMatch"] = etag.as_str().into();
         }
-        let (piece, etag) = match s3::send(&role, "getObject", &input).await {
+        let (piece, etag) = match s3::send(&role, "getObject", &input, None).await {
             Ok(response) => {
                 // Harmless: without a readable ETag, a concurrent change of the object goes unnoticed.
                 let etag = response
@@ -394,13 +506,9 @@ impl Reader {
             .strip_prefix("\u{feff}".as_bytes())
             .filter(|_| object.offset == 0)
             .unwrap_or(&piece);
-        self.ready = object.parser.push(content, is_last)?.into();
+        object.parser.push(content, is_last)?;
         self.source = Some(format!("s3://{}/{}", self.bucket(), object.key));
-        self.object = (!is_last).then(|| OpenObject {
-            offset: object.offset + CHUNK_BYTES,
-            etag,
-            ..object
-        });
+        (object.offset, object.etag) = (object.offset + CHUNK_BYTES, etag);
         Ok(())
     }
 }
@@ -409,22 +517,61 @@ impl Reader {
 mod tests {
     use super::*;
 
+    /// Returns the items of a file that arrives in pieces of one size. A member is a pair.
+    fn read(format: &InputFormat, file: &str, size: usize) -> Result<Value, Failure> {
+        let (mut parser, mut items) = (Parser::new(format.clone()), Vec::new());
+        for piece in file.as_bytes().chunks(size).chain([&[][..]]) {
+            parser.push(piece, piece.is_empty())?;
+            while let Some((key, item)) = parser.next_item()? {
+                let value = item.parse().unwrap();
+                items.push(key.map_or_else(|| value.clone(), |key| json!([key, value])));
+            }
+        }
+        assert_eq!(parser.next_item(), Ok(None));
+        Ok(items.into())
+    }
+
     #[test]
     fn a_backslash_escapes_within_and_outside_of_quotes_in_any_pieces() {
         let file = [r"a,b", r#"\"c\,d,"e\"f\\""#, r"\\,g"].join("\r\n");
+        let format = InputFormat::Csv {
+            delimiter: b',',
+            headers: None,
+        };
         for size in 1..=file.len() {
-            let mut parser = Parser::new(InputFormat::Csv {
-                delimiter: b',',
-                headers: None,
-            });
-            let pieces = file.as_bytes().chunks(size).chain([&[][..]]);
-            let items = pieces.flat_map(|piece| parser.push(piece, piece.is_empty()).unwrap());
-            let rows: Value = items.map(|(_, item)| item.parse().unwrap()).collect();
-            assert_eq!(
-                rows,
-                json!([{"a": "\"c,d", "b": "e\"f\\"}, {"a": "\\", "b": "g"}]),
-                "{size}"
-            );
+            let rows = json!([{"a": "\"c,d", "b": "e\"f\\"}, {"a": "\\", "b": "g"}]);
+            assert_eq!(read(&format, &file, size), Ok(rows), "{size}");
         }
+    }
+
+    #[test]
+    fn lines_are_items_in_any_pieces() {
+        let file = "1\r\n\n {\"a\": \"é\"}\n[2]";
+        for size in 1..=file.len() {
+            let items = read(&InputFormat::JsonLines, file, size);
+            assert_eq!(items, Ok(json!([1, {"a": "é"}, [2]])), "{size}");
+        }
+    }
+
+    #[test]
+    fn a_pointer_selects_the_items_of_a_document() {
+        let file =
+            r#" {"a": [1, "],"], "b/c" : [0, {"d": null, "\u0065":[true ,-1.5]}], "f": []} "#;
+        let at = |pointer: &str, file| {
+            let pointer = pointer.to_owned();
+            read(&InputFormat::Json { pointer }, file, 7)
+        };
+        assert_eq!(at("/a", file), Ok(json!([1, "],"])));
+        assert_eq!(
+            at("/b~1c/1", file),
+            Ok(json!([["d", null], ["e", [true, -1.5]]]))
+        );
+        assert_eq!(at("/b~1c/1/e", file), Ok(json!([true, -1.5])));
+        assert_eq!(at("/f", file), Ok(json!([])));
+        assert_eq!(at("", "[1,2]"), Ok(json!([1, 2])));
+        for pointer in ["/a/0", "/a/2", "/a/x", "/d", "/f/0/0"] {
+            assert!(at(pointer, file).is_err(), "{pointer}");
+        }
+        assert!(at("", "[1,2").is_err());
     }
 }

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hearth_aws_protocol::xml::{Element, first_text};
 use hearth_kit::cloudformation::s3_object_path;
-use hearth_kit::{CallError, Context};
+use hearth_kit::{CallError, Context, ResponsePrefix};
 use http::{HeaderMap, Request, Response};
 use serde_json::{Map, Value, json};
 use time::OffsetDateTime;
@@ -116,6 +116,7 @@ pub(crate) async fn send(
     cx: &Context,
     action: &str,
     input: &Value,
+    prefix: Option<ResponsePrefix>,
 ) -> Result<Response<Bytes>, CallError> {
     let operation = OPERATIONS.iter().find(|(name, ..)| *name == action);
     let (_, method, fixed, has_key) = operation
@@ -184,7 +185,10 @@ pub(crate) async fn send(
         .uri(uri)
         .header("content-length", body.len())
         .body(Bytes::from(body));
-    let request = request.map_err(|error| super::invalid_arguments(error.to_string()))?;
+    let mut request = request.map_err(|error| super::invalid_arguments(error.to_string()))?;
+    if let Some(prefix) = prefix {
+        request.extensions_mut().insert(prefix);
+    }
     check_status(cx.platform.send(cx, "s3", request).await?, *has_key)
 }
 
@@ -207,7 +211,8 @@ fn check_status(response: Response<Bytes>, has_key: bool) -> Result<Response<Byt
 
 /// Calls an operation, and returns its output as the SDK integration has it.
 pub(crate) async fn call(cx: &Context, action: &str, input: &Value) -> Result<Value, CallError> {
-    let (parts, body) = send(cx, action, input).await?.into_parts();
+    let prefix = (action == "getObject").then_some(super::RESULT_PREFIX);
+    let (parts, body) = send(cx, action, input, prefix).await?.into_parts();
     let has_content = matches!(action, "getObject" | "headObject");
     let mut output = from_headers(&parts.headers, has_content);
     if action == "getObject" {

@@ -1,7 +1,9 @@
 //! The data that states pass on, and their failures.
 
+use std::fmt::{self, Display, Write as _};
 use std::sync::Arc;
 
+use hearth_core::bounded::memory_limit;
 use hearth_core::json;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -13,6 +15,10 @@ use time::format_description::well_known::Rfc3339;
 pub(crate) const PAYLOAD_MAX_BYTES: usize = 256 << 10;
 /// The maximum nesting of a payload. The limit is Hearth's own, and below that of the JSON parser.
 pub(crate) const DEPTH_MAX: usize = 120;
+/// The memory of a payload in a list or a map, without its text.
+pub(crate) const PAYLOAD_BYTES: usize = 64;
+/// The memory by which [`Payload::parse`] may exceed the limit of other JSON.
+const DENSE_BYTES: usize = 28 << 20;
 const ERROR_MAX_BYTES: usize = 256;
 const CAUSE_MAX_BYTES: usize = 32 << 10;
 
@@ -22,11 +28,14 @@ pub(crate) const RUNTIME: &str = "States.Runtime";
 pub(crate) const TASK_FAILED: &str = "States.TaskFailed";
 pub(crate) const TIMEOUT: &str = "States.Timeout";
 
-/// The clock, the random numbers and the JSONata evaluator of an execution.
+/// The clock, the random numbers, the memory and the JSONata evaluator of an execution.
 pub(crate) trait Sources {
     /// Returns the time in milliseconds since 1970.
     fn now_ms(&self) -> u64;
     fn fill_random(&self, buffer: &mut [u8]);
+    /// Reserves memory for a state that is about to hold `bytes` in all. After `false`, the state
+    /// fails, and its step should be discarded and repeated later.
+    fn reserve(&self, bytes: usize) -> bool;
     /// Passes a request to [`evaluate_jsonata`](super::jsonata::evaluate_jsonata) where it can do no
     /// harm. The error is the message for an exceeded limit.
     fn evaluate_jsonata(&self, request: &str) -> Result<String, String>;
@@ -45,6 +54,13 @@ impl Payload {
         json::is_well_formed(text).then(|| Self(text.into()))
     }
 
+    /// Returns `None` if the value's text is longer than `max`. No more than that is written.
+    pub(crate) fn within(value: &Value, max: usize) -> Option<Self> {
+        let mut prefix = Prefix::new(max);
+        let is_whole = write!(prefix, "{value}").is_ok();
+        is_whole.then(|| Self(prefix.text.into()))
+    }
+
     /// Returns the array of some payloads.
     pub(crate) fn array<'a>(items: impl IntoIterator<Item = &'a Self>) -> Self {
         let items: Vec<&str> = items.into_iter().map(Self::as_str).collect();
@@ -57,6 +73,16 @@ impl Payload {
 
     pub(crate) fn len(&self) -> usize {
         self.0.len()
+    }
+
+    /// Returns the memory of the payload itself.
+    pub(crate) fn bytes(&self) -> usize {
+        PAYLOAD_BYTES + self.len()
+    }
+
+    /// Returns the memory that [`Self::parse`] takes.
+    pub(crate) fn parsed_bytes(&self) -> usize {
+        parsed_bytes(&self.0)
     }
 
     /// # Errors
@@ -94,6 +120,7 @@ impl Failure {
     pub(crate) fn from_parts(error: Option<String>, cause: Option<String>) -> Self {
         let shorten = |mut text: String, max| {
             text.truncate(text.floor_char_boundary(max));
+            text.shrink_to_fit();
             text
         };
         Self {
@@ -108,6 +135,10 @@ impl Failure {
             "The state/task '{name}' returned a result with a size exceeding the maximum number of bytes service limit."
         );
         Self::new(DATA_LIMIT_EXCEEDED, cause)
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.error.iter().chain(&self.cause).map(String::len).sum()
     }
 
     pub(crate) fn is(&self, name: &str) -> bool {
@@ -162,6 +193,10 @@ impl Fault {
         Self::new(RUNTIME, message)
     }
 
+    pub(crate) fn no_memory() -> Self {
+        Self::runtime("The account's workflows have used up their share of the gateway's memory.")
+    }
+
     /// Returns the failure, with `prefix` before the message of an evaluation.
     pub(crate) fn into_failure(self, prefix: &str) -> Failure {
         match self {
@@ -182,6 +217,56 @@ impl From<Failure> for Fault {
 impl From<hearth_core::bounded::LimitExceeded> for Fault {
     fn from(_: hearth_core::bounded::LimitExceeded) -> Self {
         Self::runtime("The state's paths and functions need too much work or memory.")
+    }
+}
+
+/// Returns the memory that it takes to parse a text as a payload.
+pub(crate) fn parsed_bytes(text: &str) -> usize {
+    let size = json::parsed_size(text.as_bytes());
+    // The estimate stops at the limit of other JSON.
+    let is_dense = size > memory_limit(text.len());
+    text.len() + size + if is_dense { DENSE_BYTES } else { 0 }
+}
+
+/// Returns the length of a value's JSON, without writing it.
+pub(crate) fn text_bytes(value: &Value) -> usize {
+    struct Counter(usize);
+    impl fmt::Write for Counter {
+        fn write_str(&mut self, part: &str) -> fmt::Result {
+            self.0 += part.len();
+            Ok(())
+        }
+    }
+    let mut counter = Counter(0);
+    write!(counter, "{value}").map_or(usize::MAX, |()| counter.0)
+}
+
+/// Returns at most `max` bytes of a text, without writing the rest.
+pub(crate) fn shortened(text: impl Display, max: usize) -> String {
+    let mut prefix = Prefix::new(max);
+    // Harmless: the error only says that the text was cut off.
+    let _ = write!(prefix, "{text}");
+    prefix.text
+}
+
+/// A writer that fails when it is full.
+struct Prefix {
+    text: String,
+    max: usize,
+}
+
+impl Prefix {
+    fn new(max: usize) -> Self {
+        let text = String::new();
+        Self { text, max }
+    }
+}
+
+impl fmt::Write for Prefix {
+    fn write_str(&mut self, part: &str) -> fmt::Result {
+        let end = part.floor_char_boundary(self.max - self.text.len());
+        self.text.push_str(&part[..end]);
+        (end == part.len()).then_some(()).ok_or(fmt::Error)
     }
 }
 

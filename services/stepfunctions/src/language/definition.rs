@@ -13,8 +13,8 @@ pub(crate) struct Definition {
     /// All states, also those in branches. Their names are unique.
     pub(crate) states: BTreeMap<String, State>,
     pub(crate) timeout_s: Option<u32>,
-    /// Whether any state has JSONata or a path that searches, which may take a second to evaluate.
-    pub(crate) is_costly: bool,
+    /// The approximate memory of the definition.
+    pub(crate) bytes: usize,
     /// The variables that each state reads, by the state's name.
     pub(crate) variable_references: BTreeMap<String, BTreeSet<String>>,
 }

@@ -2,19 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use hearth_core::bounded::Allowance;
 use hearth_core::bounded::json_path::{JsonPath, ReferenceStep};
 use hearth_core::json;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::data::{Fault, Payload, Sources, as_text, format_time, truncate};
+use super::data::{Fault, Payload, Sources, format_time, shortened, truncate};
 use super::intrinsics::Intrinsic;
 use super::jsonata::Jsonata;
+use super::meter::Meter;
 
-/// The work and memory of one state's paths and functions, in bytes. The densest payload takes
-/// 38 MiB when it is parsed. The limit is Hearth's own.
-const STATE_BYTES: usize = 96 << 20;
 /// The maximum length of the input that an error message quotes.
 const QUOTED_MAX_BYTES: usize = 16 << 10;
 
@@ -79,7 +76,7 @@ pub(crate) struct Environment<'a> {
     pub(super) result: Option<(&'static str, Value)>,
     /// The members `Task` and `Map` of the context object.
     pub(super) extra_context: Map<String, Value>,
-    pub(super) bytes: Allowance,
+    pub(super) meter: Meter<'a>,
     /// The time from which the time limit of JSONata counts.
     pub(super) started_ms: u64,
 }
@@ -92,22 +89,23 @@ impl<'a> Environment<'a> {
         sources: &'a dyn Sources,
         input: &Payload,
     ) -> Result<Self, Fault> {
+        let meter = Meter::new(sources);
         Ok(Self {
             identity,
             visit,
             scope,
             sources,
-            input: input.parse()?,
+            input: meter.parse(input)?,
             result: None,
             extra_context: Map::new(),
-            bytes: Allowance::new(STATE_BYTES),
+            meter,
             started_ms: sources.now_ms(),
         })
     }
 
     /// Renews the limits, which apply to each item of a `Map`.
     pub(super) fn renew_limits(&mut self) {
-        self.bytes = Allowance::new(STATE_BYTES);
+        self.meter.renew();
         self.started_ms = self.sources.now_ms();
     }
 
@@ -115,18 +113,19 @@ impl<'a> Environment<'a> {
     pub(super) fn context(&self, has_input: bool) -> Result<Value, Fault> {
         let (identity, visit) = (self.identity, &self.visit);
         if let Some(context) = &identity.context {
-            return context.parse();
+            return self.meter.parse(context);
         }
+        let _parsed = self.meter.temporary();
         let name_at = |arn: &'a str, index| arn.split(':').nth(index).unwrap_or_default();
         let input = if has_input {
-            identity.input.parse()?
+            self.meter.parse(&identity.input)?
         } else {
             Value::Null
         };
         let mut context = json!({
             "Execution": {
                 "Id": identity.execution_arn,
-                "Input": input,
+                "Input": null,
                 "StartTime": format_time(identity.start_ms),
                 "Name": name_at(&identity.execution_arn, 7),
                 "RoleArn": identity.role_arn,
@@ -134,6 +133,7 @@ impl<'a> Environment<'a> {
             "StateMachine": {"Id": identity.machine_arn, "Name": name_at(&identity.machine_arn, 6)},
             "State": {"Name": visit.state, "EnteredTime": format_time(visit.entered_ms)},
         });
+        context["Execution"]["Input"] = input;
         if !identity.is_express {
             context["Execution"]["RedriveCount"] =
                 identity.redrive.map_or(0, |(count, _)| count).into();
@@ -145,9 +145,9 @@ impl<'a> Environment<'a> {
             context["State"]["RetryCount"] = count.into();
         }
         for (name, value) in &self.extra_context {
-            context[name] = value.clone();
+            context[name] = self.meter.copy(value)?;
         }
-        self.bytes.spend(json::size_of(&context))?;
+        self.meter.spend(json::size_of(&context))?;
         Ok(context)
     }
 
@@ -156,6 +156,18 @@ impl<'a> Environment<'a> {
         match field {
             Some(expression) => expression.evaluate(self, &current),
             None => Ok(current),
+        }
+    }
+
+    /// Like [`Self::apply`], for a value that the caller keeps.
+    pub(super) fn select(
+        &self,
+        field: Option<&Expression>,
+        current: &Value,
+    ) -> Result<Value, Fault> {
+        match field {
+            Some(expression) => expression.evaluate(self, current),
+            None => self.meter.copy(current),
         }
     }
 }
@@ -195,11 +207,6 @@ impl Path {
         Some(Self { text, root, path })
     }
 
-    /// Whether the path has a wildcard, a filter or another step that may select several values.
-    pub(super) fn is_search(&self) -> bool {
-        self.path.reference().is_none()
-    }
-
     pub(super) fn variable(&self) -> Option<&str> {
         match &self.root {
             PathRoot::Variable(name) => Some(name),
@@ -218,8 +225,9 @@ impl Path {
         env: &Environment<'_>,
         current: &Value,
     ) -> Result<Option<Value>, Fault> {
+        let _document = env.meter.temporary();
         let document = match &self.root {
-            PathRoot::Current => return Ok(self.path.find_in(current, &env.bytes)?),
+            PathRoot::Current => return env.meter.search(&self.path, current),
             PathRoot::Context => {
                 let second = self
                     .path
@@ -229,13 +237,13 @@ impl Path {
             }
             PathRoot::Variable(name) => match env.scope.get(name) {
                 Some(value) => {
-                    env.bytes.spend(value.len())?;
-                    value.parse()?
+                    env.meter.spend(value.len())?;
+                    env.meter.parse(value)?
                 }
                 None => return Ok(None),
             },
         };
-        Ok(self.path.find_in(&document, &env.bytes)?)
+        env.meter.search(&self.path, &document)
     }
 
     /// Returns `input` with `result` at this path, which [is a place](Self::is_place). Missing objects
@@ -305,7 +313,10 @@ impl Expression {
     /// Returns the value. `current` is the `$` of paths.
     pub(super) fn evaluate(&self, env: &Environment<'_>, current: &Value) -> Result<Value, Fault> {
         match self {
-            Self::Literal(value) => Ok(value.clone()),
+            Self::Literal(value) => {
+                env.meter.spend(json::size_of(value))?;
+                Ok(value.clone())
+            }
             Self::Path(path, field) => {
                 let found = path.find(env, current)?;
                 found.ok_or_else(|| missing(path, field.as_deref(), current))
@@ -313,16 +324,22 @@ impl Expression {
             Self::Intrinsic(call) => call.evaluate(env, current),
             Self::Jsonata(expression) => expression.evaluate(env),
             Self::Object(members) => {
+                env.meter.spend(json::OBJECT_BYTES)?;
                 let mut object = Map::new();
                 for (name, member) in members {
+                    env.meter.spend(json::MEMBER_BYTES + name.len())?;
                     object.insert(name.clone(), member.evaluate(env, current)?);
                 }
                 Ok(object.into())
             }
-            Self::Array(items) => items
-                .iter()
-                .map(|item| item.evaluate(env, current))
-                .collect(),
+            Self::Array(items) => {
+                env.meter
+                    .spend(json::ARRAY_BYTES + items.len() * json::ELEMENT_BYTES)?;
+                items
+                    .iter()
+                    .map(|item| item.evaluate(env, current))
+                    .collect()
+            }
         }
     }
 
@@ -376,15 +393,14 @@ impl Expression {
 
 /// Returns the start of a value's JSON, for an error message.
 pub(super) fn quote(value: &Value) -> String {
-    let mut text = value.to_string();
-    text.truncate(text.floor_char_boundary(QUOTED_MAX_BYTES));
-    text
+    shortened(value, QUOTED_MAX_BYTES)
 }
 
 /// Returns AWS's message for a field such as `SecondsPath` whose path finds an invalid value.
 fn invalid_value(field: &str, path: &str, expected: &str, value: &Value) -> String {
-    let mut text = as_text(value);
-    text.truncate(text.floor_char_boundary(QUOTED_MAX_BYTES));
+    let text = value
+        .as_str()
+        .map_or_else(|| quote(value), |text| shortened(text, QUOTED_MAX_BYTES));
     let name = field.trim_end_matches("Path");
     // Harmless: any other text is not a number.
     match (name, text.parse::<f64>().ok()) {

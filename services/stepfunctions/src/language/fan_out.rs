@@ -1,13 +1,14 @@
 //! The states that run branches: `Parallel`, and `Map` in both modes.
 
+use hearth_core::json::compact;
 use serde_json::{Value, json};
 
 use super::data::{Failure, Fault, PAYLOAD_MAX_BYTES, Payload, random_bytes, uuid};
 use super::definition::{MapState, State, StateKind};
 use super::expression::{Environment, Scope};
-use super::items::{self, Item, MapRunRequest, RawItem, Tolerance};
-use super::run::{Branch, Child, Iterations, Phase, Stage, Task, TaskResult};
-use super::step::{CallRequest, Step};
+use super::items::{self, MapRunRequest, RawItem, Tolerance};
+use super::run::{BRANCH_BYTES, Branch, Child, Iterations, Phase, Stage, Task, TaskResult};
+use super::step::{CallRequest, Step, check_size};
 
 /// "Inline Map supports up to 40 concurrent iterations."
 const INLINE_CONCURRENCY_MAX: usize = 40;
@@ -34,6 +35,11 @@ impl Step<'_> {
         {
             return Ok(Some(mock));
         }
+        // The branches share their input only until the run is stored.
+        let bytes = starts.len() * (BRANCH_BYTES + input.len());
+        check_size(bytes)?;
+        env.meter.hold(starts.len() * BRANCH_BYTES)?;
+        self.bytes += bytes;
         self.emit(branch, "ParallelStateStarted", Value::Null);
         branch.phase = Phase::Parallel(
             starts
@@ -146,6 +152,7 @@ impl Step<'_> {
         };
         self.emit(branch, "MapStateStarted", json!({"length": items.len()}));
         Tolerance::new(map, &env, input)?;
+        self.bytes += items::bytes(&items);
         let pending = items.into_iter().rev().map(|(_, item)| item).collect();
         branch.phase = Phase::Map(Box::new(Iterations {
             pending,
@@ -177,9 +184,10 @@ impl Step<'_> {
             }
             None => items::inline(map, env, input)?,
         };
+        env.meter.hold(2 * items::bytes(&all))?;
         if !state.is_jsonata {
             let values = Payload::array(all.iter().map(|(_, item)| item));
-            self.inspect(&name, "afterItemsPath", &values.parse()?);
+            self.inspect(&name, "afterItemsPath", &compact(values.as_str()));
         }
         let tolerance = Tolerance::new(map, env, input)?;
         self.inspect(
@@ -223,12 +231,9 @@ impl Step<'_> {
     ) -> Result<(), Fault> {
         let name = env.visit.state.clone();
         let (mut selected, mut bytes) = (Vec::new(), 0);
-        for (index, (key, text)) in all.into_iter().enumerate() {
-            let item = Item {
-                key,
-                ..Item::from(text.parse()?)
-            };
-            let input = items::select(map, env, input, index, item)?;
+        for (index, item) in all.into_iter().enumerate() {
+            let input = items::select(map, env, input, index, item.into())?;
+            env.meter.hold(3 * input.bytes())?;
             bytes += input.len();
             if bytes > RESULTS_MAX_BYTES {
                 return Err(Failure::data_limit(&name).into());
@@ -244,24 +249,27 @@ impl Step<'_> {
             self.inspect(
                 &name,
                 "afterItemSelector",
-                &Payload::array(&selected).parse()?,
+                &Payload::array(&selected).as_str(),
             );
         }
         if let Some(mut batcher) = items::Batcher::new(map, env, input)? {
-            let mut batches = Vec::new();
+            let (mut batches, mut bytes) = (Vec::new(), 0);
             for item in selected {
-                batches.extend(batcher.push(item)?);
-                if batches.last().is_some_and(|last: &items::Batch| {
-                    last.input.len() * batches.len() > RESULTS_MAX_BYTES
-                }) {
+                let Some(batch) = batcher.push(item)? else {
+                    continue;
+                };
+                bytes += batch.input.len();
+                if bytes > RESULTS_MAX_BYTES {
                     return Err(Failure::data_limit(&name).into());
                 }
+                env.meter.hold(3 * batch.input.bytes())?;
+                batches.push(batch);
             }
             batches.extend(batcher.flush());
             self.inspect(
                 &name,
                 "afterItemBatcher",
-                &Payload::array(batches.iter().map(|batch| &batch.input)).parse()?,
+                &Payload::array(batches.iter().map(|batch| &batch.input)).as_str(),
             );
         }
         Ok(())
@@ -358,7 +366,7 @@ impl Step<'_> {
             let index = map.results.len();
             let input = match &mut selecting {
                 Some((env, input)) => {
-                    items::select(settings, env, input, index, item.parse()?.into())?
+                    items::select(settings, env, input, index, (None, item.clone()).into())?
                 }
                 None => item.clone(),
             };
@@ -427,9 +435,7 @@ impl Step<'_> {
 
 /// Converts the input of a branch.
 pub(super) fn checked(value: &Value, state: &str) -> Result<Payload, Failure> {
-    Some(Payload::from(value))
-        .filter(|payload| payload.len() <= PAYLOAD_MAX_BYTES)
-        .ok_or_else(|| Failure::data_limit(state))
+    Payload::within(value, PAYLOAD_MAX_BYTES).ok_or_else(|| Failure::data_limit(state))
 }
 
 /// Returns the array of the outputs of all branches.

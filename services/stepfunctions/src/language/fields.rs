@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-use super::data::as_integer;
+use super::data::{as_integer, shortened};
 use super::expression::{Expression, Path};
 use super::intrinsics::Intrinsic;
 use super::jsonata::Jsonata;
@@ -13,6 +13,13 @@ use super::jsonata::Jsonata;
 /// The fields that only one query language has.
 const JSONATA_FIELDS: [&str; 4] = ["Arguments", "Condition", "Items", "Output"];
 const JSONPATH_FIELDS: [&str; 4] = ["Parameters", "Result", "ResultSelector", "Variable"];
+
+/// The memory of a parsed path or call, for each byte of its text.
+const PARSED_FACTOR: usize = 64;
+/// The memory of a JSONata expression with its location, without its text.
+const JSONATA_BYTES: usize = 512;
+/// The maximum length of a location within its state. Each expression of a template has a copy.
+const LOCATION_MAX_BYTES: usize = 200;
 
 /// A problem of a definition, as `ValidateStateMachineDefinition` reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,13 +36,14 @@ pub(super) type Parsed<T> = Result<T, Diagnostic>;
 #[derive(Debug, Default)]
 pub(super) struct Usage {
     pub(super) variables: BTreeSet<String>,
-    pub(super) is_costly: bool,
+    /// The memory that the expressions take in addition to their JSON.
+    pub(super) bytes: usize,
 }
 
 impl Usage {
     fn add_path(&mut self, path: &Path) {
         self.variables.extend(path.variable().map(str::to_owned));
-        self.is_costly |= path.is_search();
+        self.bytes += PARSED_FACTOR * path.text.len();
     }
 }
 
@@ -333,6 +341,7 @@ impl<'a> Fields<'a> {
     }
 
     fn expression(&self, value: &Value, location: &str) -> Parsed<Expression> {
+        let location = &shortened(location, self.state_length + LOCATION_MAX_BYTES);
         Ok(match value {
             Value::String(text)
                 if self.is_jsonata && (text.starts_with("{%") || text.ends_with("%}")) =>
@@ -375,10 +384,12 @@ impl<'a> Fields<'a> {
         fn collect(expression: &Expression, usage: &mut Usage) {
             match expression {
                 Expression::Path(path, _) => usage.add_path(path),
-                Expression::Intrinsic(call) => call
-                    .arguments
-                    .iter()
-                    .for_each(|argument| collect(argument, usage)),
+                Expression::Intrinsic(call) => {
+                    usage.bytes += 2 * size_of::<Expression>() * call.arguments.len();
+                    call.arguments
+                        .iter()
+                        .for_each(|argument| collect(argument, usage));
+                }
                 _ => {}
             }
         }
@@ -387,7 +398,10 @@ impl<'a> Fields<'a> {
             let message = format!("The value for the field '{field}' must be a valid JSONPath or a valid intrinsic function call");
             Diagnostic::schema(message, location)
         })?;
-        collect(&expression, &mut self.usage.borrow_mut());
+        let mut usage = self.usage.borrow_mut();
+        // Each level of nested calls has its text.
+        usage.bytes += text.len() * text.matches("States.").take(10).count();
+        collect(&expression, &mut usage);
         Ok(expression)
     }
 
@@ -418,7 +432,7 @@ impl<'a> Fields<'a> {
             ));
         }
         let mut usage = self.usage.borrow_mut();
-        usage.is_costly = true;
+        usage.bytes += JSONATA_BYTES + 2 * PARSED_FACTOR * expression.variables.len();
         usage.variables.extend(
             expression
                 .variables

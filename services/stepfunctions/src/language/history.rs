@@ -1,6 +1,7 @@
 //! The events of an execution's history.
 
 use hearth_aws_protocol::validate::lower_camel;
+use hearth_core::json;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -65,6 +66,12 @@ impl Event {
                 .flat_map(Map::values)
                 .map(size)
                 .sum::<usize>()
+    }
+
+    /// Returns the approximate memory, in which the details are a map.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let details = self.details.iter().flat_map(Map::values);
+        EVENT_BYTES + json::OBJECT_BYTES + details.map(json::size_of).sum::<usize>()
     }
 
     /// Returns the details as the API and the logs show them.

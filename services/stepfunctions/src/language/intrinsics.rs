@@ -10,7 +10,9 @@ use hearth_core::json;
 use serde_json::Value;
 use sha2::Digest as _;
 
-use super::data::{Fault, Payload, Sources, as_text, random_bytes, truncate, uuid};
+use super::data::{
+    Fault, Payload, Sources, as_text, parsed_bytes, random_bytes, text_bytes, truncate, uuid,
+};
 use super::expression::{Environment, Expression, Path};
 
 /// "You can nest up to 10 intrinsic functions within a field."
@@ -184,6 +186,8 @@ impl Intrinsic {
                 other => other.evaluate(env, current)?,
             });
         }
+        let working = env.meter.temporary();
+        env.meter.hold(working_bytes(name, &values))?;
         let result = match &self.pieces {
             Some(pieces) => format(pieces, &values[1..]),
             None => (self.function)(&values, env.sources),
@@ -193,8 +197,25 @@ impl Intrinsic {
                 "There was an error while evaluating the intrinsic function: {text}. Invalid arguments in States.{name}"
             ))
         })?;
-        env.bytes.spend(json::size_of(&result))?;
+        drop(working);
+        env.meter.spend(json::size_of(&result))?;
         Ok(result)
+    }
+}
+
+/// Returns an upper bound of the memory that a function allocates for its arguments.
+fn working_bytes(name: &str, arguments: &[Value]) -> usize {
+    let copy = || arguments.iter().map(json::size_of).sum::<usize>();
+    let text = || arguments.iter().map(text_bytes).sum::<usize>();
+    match (name, arguments) {
+        ("ArrayContains" | "ArrayLength", _) => 0,
+        ("Array" | "ArrayGetItem" | "JsonMerge", _) => copy(),
+        ("ArrayRange", _) => RANGE_MAX * json::ELEMENT_BYTES,
+        // Every second character may be a string of its own.
+        ("StringSplit", _) => copy() / 2 * (json::ELEMENT_BYTES + json::STRING_BYTES),
+        ("StringToJson", [Value::String(text)]) => text.len() + parsed_bytes(text),
+        // These have sorted copies, texts, or the pieces of a template.
+        _ => 2 * copy() + 10 * text(),
     }
 }
 

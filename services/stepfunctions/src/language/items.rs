@@ -2,29 +2,33 @@
 //! them may fail.
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
-use super::data::{Failure, Fault, PAYLOAD_MAX_BYTES, Payload, Sources};
+use super::data::{
+    Failure, Fault, PAYLOAD_BYTES, PAYLOAD_MAX_BYTES, Payload, Sources, shortened, text_bytes,
+};
 use super::definition::MapState;
 use super::expression::{Environment, Expression, Identity, Scope, Variables, Visit, quote};
 pub(crate) use super::fan_out::RESULTS_MAX_BYTES;
 use super::fan_out::checked;
+use super::run::variables_bytes;
+use super::step::check_size;
 
 /// An item, and the members that describe it in the context object besides `Index` and `Value`.
 #[derive(Clone, Debug)]
 pub(crate) struct Item {
-    pub(crate) value: Value,
+    pub(crate) value: Payload,
     /// The item's name, if it is a member of an object.
     pub(crate) key: Option<String>,
     /// The object or bucket from which the item was read.
     pub(crate) source: Option<String>,
 }
 
-impl From<Value> for Item {
-    fn from(value: Value) -> Self {
+impl From<RawItem> for Item {
+    fn from((key, value): RawItem) -> Self {
         Self {
             value,
-            key: None,
+            key,
             source: None,
         }
     }
@@ -33,39 +37,57 @@ impl From<Value> for Item {
 /// An item as JSON, with its name if it is a member of an object.
 pub(crate) type RawItem = (Option<String>, Payload);
 
+/// Returns the memory of some items.
+pub(crate) fn bytes(items: &[RawItem]) -> usize {
+    let one = |(key, value): &RawItem| {
+        key.as_ref().map_or(0, |key| PAYLOAD_BYTES + key.len()) + value.bytes()
+    };
+    items.iter().map(one).sum()
+}
+
 /// Returns the items that a state takes from its input. A distributed `Map` also accepts an object.
 pub(super) fn inline(
     map: &MapState,
     env: &Environment<'_>,
     input: &Value,
 ) -> Result<Vec<RawItem>, Fault> {
-    let split = |value: &Value| -> Option<Vec<RawItem>> {
-        match value {
-            Value::Array(items) => Some(items.iter().map(|item| (None, item.into())).collect()),
-            Value::Object(object) if map.distributed.is_some() => Some(members(object)),
-            _ => None,
-        }
+    let split = |value: &Value| {
+        let count = match value {
+            Value::Array(items) => items.len(),
+            Value::Object(members) if map.distributed.is_some() => 2 * members.len(),
+            _ => return None,
+        };
+        Some(to_items(
+            env,
+            value,
+            text_bytes(value) + count * PAYLOAD_BYTES,
+        ))
     };
     match &map.items {
-        Some(field @ Expression::Jsonata(_)) => field.typed(env, input, "array", split),
+        Some(field @ Expression::Jsonata(_)) => field.typed(env, input, "array", split)?,
         field => {
-            let value = env.apply(field.as_ref(), input.clone())?;
+            let value = env.select(field.as_ref(), input)?;
             split(&value).ok_or_else(|| {
                 Fault::runtime(format!(
                     "Map state input must be an array but was: {}",
                     quote(&value)
                 ))
-            })
+            })?
         }
     }
 }
 
-/// Returns an item for each member of an object.
-pub(crate) fn members(object: &Map<String, Value>) -> Vec<RawItem> {
-    object
-        .iter()
-        .map(|(name, value)| (Some(name.clone()), value.into()))
-        .collect()
+/// Returns the items of an array or the members of an object, which will take `bytes`.
+fn to_items(env: &Environment<'_>, value: &Value, bytes: usize) -> Result<Vec<RawItem>, Fault> {
+    check_size(bytes)?;
+    env.meter.hold(2 * bytes)?;
+    let items = value.as_array().into_iter().flatten();
+    let members = value.as_object().into_iter().flatten();
+    let members = members.map(|(name, value)| (Some(name.clone()), value.into()));
+    Ok(items
+        .map(|item| (None, item.into()))
+        .chain(members)
+        .collect())
 }
 
 /// Returns `MaxConcurrency`, which is 0 without a limit.
@@ -96,20 +118,23 @@ pub(crate) fn select(
     index: usize,
     item: Item,
 ) -> Result<Payload, Fault> {
+    env.renew_limits();
+    env.extra_context.remove("Map");
+    let _item = env.meter.temporary();
+    let value = env.meter.parse(&item.value)?;
     let selected = match (&map.item_selector, item.key) {
-        (None, None) => item.value,
-        (None, Some(key)) => json!({"Key": key, "Value": item.value}),
+        (None, None) => value,
+        (None, Some(key)) => Value::from_iter([("Key", key.into()), ("Value", value)]),
         (Some(selector), key) => {
             let source = item.source.unwrap_or_else(|| "STATE_DATA".to_owned());
             let mut members = Map::from_iter([
                 ("Index".to_owned(), index.into()),
-                ("Value".to_owned(), item.value),
+                ("Value".to_owned(), value),
             ]);
             members.extend(key.map(|key| ("Key".to_owned(), key.into())));
             members.insert("Source".to_owned(), source.into());
             env.extra_context
-                .insert("Map".to_owned(), json!({"Item": members}));
-            env.renew_limits();
+                .insert("Map".to_owned(), Value::from_iter([("Item", members)]));
             selector.evaluate(env, input)?
         }
     };
@@ -215,7 +240,13 @@ impl Batcher {
             }),
             prefix: shared.map_or_else(
                 || "{\"Items\":".to_owned(),
-                |shared| format!("{{\"BatchInput\":{shared},\"Items\":"),
+                // No item fits into a batch whose prefix was cut off.
+                |shared| {
+                    shortened(
+                        format_args!("{{\"BatchInput\":{shared},\"Items\":"),
+                        PAYLOAD_MAX_BYTES,
+                    )
+                },
             ),
             items: Vec::new(),
             count: 0,
@@ -295,6 +326,9 @@ impl MapRunRequest {
             inline(map, env, input)?
         };
         Batcher::new(map, env, input)?;
+        let input_bytes = text_bytes(input);
+        check_size(input_bytes)?;
+        env.meter.hold(2 * input_bytes)?;
         Ok(Self {
             arn,
             identity: env.identity.clone(),
@@ -318,6 +352,17 @@ impl MapRunRequest {
         })
     }
 
+    /// Returns the approximate memory.
+    pub(crate) fn bytes(&self) -> usize {
+        let texts = [&self.identity.input, &self.input].into_iter();
+        let texts = texts
+            .chain(&self.reader_arguments)
+            .chain(&self.writer_arguments);
+        texts.map(Payload::bytes).sum::<usize>()
+            + variables_bytes(&self.variables)
+            + bytes(&self.items)
+    }
+
     /// Returns the environment of the parent's state, and its input.
     pub(crate) fn environment<'a>(
         &'a self,
@@ -334,7 +379,7 @@ impl MapRunRequest {
             sources,
             &self.input,
         )?;
-        let input = env.input.clone();
+        let input = env.meter.copy(&env.input)?;
         Ok((env, input))
     }
 }

@@ -16,7 +16,9 @@ use jsonata_core::value::JValue;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::data::{Fault, Payload, QUERY_EVALUATION_ERROR, random_bytes, truncate, uuid};
+use super::data::{
+    Fault, Payload, QUERY_EVALUATION_ERROR, random_bytes, text_bytes, truncate, uuid,
+};
 use super::expression::{Environment, quote};
 use super::intrinsics::{hash, parse_json, partition, range, seeded_bytes};
 
@@ -25,6 +27,8 @@ const STATE_MAX_MS: u64 = 5_000;
 const SOURCE_MAX_BYTES: usize = 32 << 10;
 const RESULT_MAX_BYTES: usize = 8 << 20;
 const STACK_MAX: usize = 1_000;
+/// The copies of a variable's text on its way to the process, with their escapes.
+const REQUEST_COPIES: usize = 5;
 
 /// A parsed expression.
 #[derive(Clone, Debug)]
@@ -76,6 +80,7 @@ impl Jsonata {
     }
 
     pub(super) fn evaluate(&self, env: &Environment<'_>) -> Result<Value, Fault> {
+        let _exchange = env.meter.temporary();
         let mut request = Request {
             source: self.source.clone(),
             variables: Vec::new(),
@@ -84,9 +89,11 @@ impl Jsonata {
         };
         for name in &self.variables {
             let value = match name.as_str() {
-                "states" => Some(Payload::from(&self.states(env)?)),
+                "states" => Some(self.states(env)?),
                 name => env.scope.get(name).cloned(),
             };
+            env.meter
+                .hold(REQUEST_COPIES * value.as_ref().map_or(0, Payload::len))?;
             request
                 .variables
                 .extend(value.map(|value| (name.clone(), value)));
@@ -103,8 +110,10 @@ impl Jsonata {
         };
         match response {
             Ok(Some(payload)) => {
-                let value = payload.parse()?;
-                env.bytes.spend(json::size_of(&value))?;
+                let parsing = env.meter.temporary();
+                let value = env.meter.parse(&payload)?;
+                drop(parsing);
+                env.meter.spend(json::size_of(&value))?;
                 Ok(value)
             }
             Ok(None) => Err(self.fault("returned nothing (undefined).")),
@@ -115,19 +124,22 @@ impl Jsonata {
     }
 
     /// Returns those members of `$states` that the expression can read.
-    fn states(&self, env: &Environment<'_>) -> Result<Value, Fault> {
+    fn states(&self, env: &Environment<'_>) -> Result<Payload, Fault> {
+        let _copies = env.meter.temporary();
         let reads = |name: &str| self.members.as_ref().is_none_or(|all| all.contains(name));
         let mut states = Map::new();
         if reads("input") {
-            states.insert("input".to_owned(), env.input.clone());
+            states.insert("input".to_owned(), env.meter.copy(&env.input)?);
         }
         if reads("context") {
             states.insert("context".to_owned(), env.context(true)?);
         }
         if let Some((name, value)) = env.result.as_ref().filter(|(name, _)| reads(name)) {
-            states.insert((*name).to_owned(), value.clone());
+            states.insert((*name).to_owned(), env.meter.copy(value)?);
         }
-        Ok(states.into())
+        let states = Value::from(states);
+        env.meter.hold(2 * text_bytes(&states))?;
+        Ok(Payload::from(&states))
     }
 
     /// Returns the fault for a result of the wrong type or range.

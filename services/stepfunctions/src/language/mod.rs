@@ -7,6 +7,7 @@
 //! - `step`, `task`, `fan_out`: the interpreter. A step takes a run, the time and random numbers, and
 //!   returns history events and the calls to make.
 //! - `items`: the items of a `Map`. `probe`: the observations of `TestState`.
+//! - `meter`: the memory of a state, which it reserves before it allocates.
 
 mod choice;
 pub(crate) mod data;
@@ -18,6 +19,7 @@ pub(crate) mod history;
 mod intrinsics;
 pub(crate) mod items;
 pub(crate) mod jsonata;
+mod meter;
 pub(crate) mod parse;
 pub(crate) mod probe;
 pub(crate) mod resource;

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::choice::{Condition, Operator};
-use super::data::parse_timestamp;
+use super::data::{parse_timestamp, shortened};
 use super::definition::{
     Catcher, Definition, DistributedMap, Exit, InputFormat, ItemBatcher, ItemReader, MapState,
     ResultPath, ResultWriter, Retrier, State, StateKind, TaskState, Transformation,
@@ -28,6 +28,14 @@ pub(crate) const ITEMS_MAX: u32 = 100_000_000;
 const COUNT_MAX: u32 = i32::MAX.cast_unsigned();
 /// The maximum nesting of `Parallel` and `Map` states. The limit is Hearth's own.
 const NESTING_MAX: usize = 16;
+/// The most memory that parsing takes, for each byte of a definition.
+pub(crate) const PARSING_FACTOR: usize = 96;
+/// The memory of a state with its location, without its fields.
+const STATE_BYTES: usize = 1 << 10;
+/// The maximum length of the location of a graph. Its states and transitions each have a copy.
+const LOCATION_MAX_BYTES: usize = 512;
+/// The number of problems after which no further states are read.
+const DIAGNOSTICS_MAX: usize = 1_000;
 const MISSING_TARGET: &str = "MISSING_TRANSITION_TARGET";
 const TYPES: [&str; 8] = [
     "Choice", "Fail", "Map", "Parallel", "Pass", "Succeed", "Task", "Wait",
@@ -45,6 +53,7 @@ pub(crate) fn parse(text: &str, is_express: bool) -> Result<Definition, Vec<Diag
         is_express,
         ..Parser::default()
     };
+    parser.definition.bytes = 2 * json::size_of(&document);
     if let Some(name) = duplicate_state(text) {
         parser.report_duplicate(&name, "/States");
     }
@@ -66,13 +75,10 @@ pub(crate) fn parse(text: &str, is_express: bool) -> Result<Definition, Vec<Diag
 /// # Errors
 /// As [`parse`].
 pub(crate) fn parse_state(text: &str) -> Result<Definition, Vec<Diagnostic>> {
-    let mut parser = Parser::default();
+    let (mut parser, document) = (Parser::default(), read_json(text)?);
+    parser.definition.bytes = 2 * json::size_of(&document);
     SINGLE_STATE.clone_into(&mut parser.definition.start);
-    let read = parser.state(
-        SINGLE_STATE,
-        &read_json(text)?,
-        format!("/States/{SINGLE_STATE}"),
-    );
+    let read = parser.state(SINGLE_STATE, &document, format!("/States/{SINGLE_STATE}"));
     parser.finish(read.map(drop))
 }
 
@@ -187,15 +193,19 @@ impl Parser {
         }
         self.scopes.push(Assignments::default());
         let (before, mut edges) = (self.diagnostics.len(), BTreeMap::new());
+        let location = shortened(&fields.location, LOCATION_MAX_BYTES);
         for (name, state) in states {
-            match self.state(name, state, format!("{}/States/{name}", fields.location)) {
+            if self.diagnostics.len() >= DIAGNOSTICS_MAX.max(before + 1) {
+                break;
+            }
+            match self.state(name, state, format!("{location}/States/{name}")) {
                 Ok(targets) => drop(edges.insert(name.as_str(), targets)),
                 Err(diagnostic) => self.diagnostics.push(diagnostic),
             }
         }
         if self.diagnostics.len() == before {
             self.diagnostics
-                .extend(check_transitions(start, &edges, &fields.location));
+                .extend(check_transitions(start, &edges, &location));
         }
         let Assignments { own, inner } = self.scopes.pop().unwrap_or_default();
         for (name, location) in inner.iter().filter(|(name, _)| own.contains_key(*name)) {
@@ -227,7 +237,7 @@ impl Parser {
         let state = Fields::new(value, location.clone(), false, &usage)?
             .finish(|fields| self.state_fields(fields))?;
         let usage = usage.into_inner();
-        self.definition.is_costly |= usage.is_costly;
+        self.definition.bytes += STATE_BYTES + usage.bytes;
         if !usage.variables.is_empty() {
             self.definition
                 .variable_references

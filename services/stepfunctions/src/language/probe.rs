@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::data::Payload;
 use super::expression::Variables;
-use super::items::RawItem;
-use super::run::{Phase, Run, TaskResult};
+use super::items::{self, RawItem};
+use super::run::{Phase, Run, TaskResult, result_bytes};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Probe {
@@ -26,6 +26,14 @@ pub(crate) struct Probe {
     pub(crate) next_state: Option<String>,
     /// The error that a retrier or a catcher has handled.
     pub(crate) handled: Option<(super::data::Failure, Handler)>,
+}
+
+impl Probe {
+    pub(super) fn bytes(&self) -> usize {
+        self.mock.as_ref().map_or(0, result_bytes)
+            + self.reader_items.as_deref().map_or(0, items::bytes)
+            + self.values.values().map(String::len).sum::<usize>()
+    }
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::data::{Failure, Payload};
+use super::data::{Failure, PAYLOAD_BYTES, Payload};
 use super::definition::Definition;
 use super::expression::Variables;
 use super::probe::Probe;
@@ -15,7 +15,7 @@ const CALL_MAX_MS: u64 = 20 * 60_000;
 /// The time after which an activity's task is queued again, in case its message was lost.
 const REQUEUE_MS: u64 = 3_600_000;
 /// The approximate size of a branch without its data.
-const BRANCH_BYTES: usize = 400;
+pub(super) const BRANCH_BYTES: usize = 400;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Status {
@@ -48,6 +48,17 @@ pub(crate) struct Outcome {
 }
 
 pub(crate) type TaskResult = Result<Payload, Failure>;
+
+pub(crate) fn result_bytes(result: &TaskResult) -> usize {
+    result.as_ref().map_or_else(Failure::bytes, Payload::bytes)
+}
+
+/// Returns the memory of some variables.
+pub(super) fn variables_bytes(variables: &Variables) -> usize {
+    let each = variables.iter();
+    each.map(|(name, value)| PAYLOAD_BYTES + name.len() + value.bytes())
+        .sum()
+}
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Run {
@@ -318,19 +329,22 @@ impl Run {
 
     /// Returns the approximate size of the run's data.
     pub(crate) fn bytes(&self) -> usize {
-        let mut bytes = 0;
+        let mut bytes = self.probe.as_deref().map_or(0, Probe::bytes);
         self.root.visit(&mut |branch| {
-            bytes += BRANCH_BYTES
-                + branch.input.len()
-                + branch.variables.values().map(Payload::len).sum::<usize>();
-            if let Phase::Map(map) = &branch.phase {
-                bytes += map
-                    .pending
-                    .iter()
-                    .chain(map.results.iter().flatten())
-                    .map(Payload::len)
-                    .sum::<usize>();
-            }
+            bytes += BRANCH_BYTES + branch.input.len() + variables_bytes(&branch.variables);
+            bytes += match &branch.phase {
+                Phase::Map(map) => {
+                    let items = map.pending.iter().chain(map.results.iter().flatten());
+                    items.map(Payload::bytes).sum()
+                }
+                Phase::Task(task) => {
+                    let results = task.response.iter().chain(&task.callback).map(result_bytes);
+                    results
+                        .chain(task.activity_input.as_ref().map(Payload::bytes))
+                        .sum()
+                }
+                _ => 0,
+            };
         });
         bytes
     }

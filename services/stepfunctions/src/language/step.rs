@@ -1,11 +1,13 @@
 //! The interpreter: one step advances all branches until each waits for something.
 
+use std::fmt::Display;
+
 use serde_json::{Map, Value, json};
 
 use super::choice::Condition;
 use super::data::{
     DATA_LIMIT_EXCEEDED, Failure, Fault, PAYLOAD_MAX_BYTES, Payload, RUNTIME, Sources,
-    parse_timestamp, random_bytes, truncate,
+    parse_timestamp, random_bytes, shortened, truncate,
 };
 use super::definition::{Definition, Exit, ResultPath, Retrier, State, StateKind};
 use super::expression::{Environment, Expression, Identity, Scope, Variables, Visit};
@@ -16,16 +18,19 @@ use super::run::{Branch, Child, Outcome, Phase, Run, Status, TaskResult};
 
 /// "Maximum execution history size: 25,000 events in a single state machine execution history."
 pub(crate) const EVENTS_MAX: u32 = 25_000;
-/// The following limits are Hearth's own. A step ends when it has used up one of the first three, so
-/// that its events fit into a page, and that a loop cannot hold a thread.
+/// The following limits are Hearth's own. A step ends when it has used up one of the first four, so
+/// that its events fit into a page, its calls into the memory, and a loop cannot hold a thread.
 const STEP_MAX_EVENTS: usize = 500;
 const STEP_MAX_BYTES: usize = 1 << 20;
+const STEP_MAX_CALL_BYTES: usize = 16 << 20;
 const STEP_MAX_MS: u64 = 50;
 /// The progress of one branch in a step, so that a loop does not starve the others.
 const BRANCH_MAX_MOVES: usize = 100;
 const HISTORY_MAX_BYTES: usize = 256 << 20;
 /// The maximum size of all branches. AWS allows 10 MiB of variables.
 const RUN_MAX_BYTES: usize = 24 << 20;
+/// The length at which `TestState` cuts off an intermediate value.
+const INSPECTED_MAX_BYTES: usize = 1 << 20;
 
 /// The parts of an execution that a step reads.
 #[derive(Clone, Copy)]
@@ -47,6 +52,14 @@ pub(crate) struct StepOutput {
     pub(crate) transitions: u32,
 }
 
+impl StepOutput {
+    /// Returns the memory of the events, and that which the calls will take.
+    pub(crate) fn bytes(&self) -> usize {
+        self.events.iter().map(Event::memory_bytes).sum::<usize>()
+            + self.calls.iter().map(|call| call.bytes).sum::<usize>()
+    }
+}
+
 /// Work outside the interpreter, whose outcome returns as a [`Signal`](super::run::Signal).
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
@@ -56,6 +69,8 @@ pub(crate) struct Call {
     /// The id of the event that scheduled the call.
     pub(crate) event: u32,
     pub(crate) request: CallRequest,
+    /// The memory to reserve while the call runs.
+    pub(crate) bytes: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -83,6 +98,8 @@ pub(super) struct Step<'a> {
     pub(super) last_event: u32,
     /// The bytes of data that the step has created.
     pub(super) bytes: usize,
+    /// The memory that the step's calls will take.
+    pub(super) call_bytes: usize,
     pub(super) abandoned: Vec<Child>,
     pub(super) probe: Option<Box<Probe>>,
 }
@@ -96,6 +113,7 @@ impl<'a> Interpreter<'a> {
             output: StepOutput::default(),
             last_event: run.events,
             bytes: 0,
+            call_bytes: 0,
             abandoned: Vec::new(),
             probe: run.probe.take(),
         };
@@ -199,9 +217,11 @@ impl<'a> Step<'a> {
             .filter(|probe| probe.state == state)
     }
 
-    pub(super) fn inspect(&mut self, state: &str, name: &'static str, value: &impl ToString) {
+    pub(super) fn inspect(&mut self, state: &str, name: &'static str, value: &impl Display) {
         if let Some(probe) = self.probe(state) {
-            probe.values.insert(name, value.to_string());
+            probe
+                .values
+                .insert(name, shortened(value, INSPECTED_MAX_BYTES));
         }
     }
 
@@ -221,6 +241,7 @@ impl<'a> Step<'a> {
         let events = self.output.events.len();
         events >= STEP_MAX_EVENTS
             || self.bytes >= STEP_MAX_BYTES
+            || self.call_bytes >= STEP_MAX_CALL_BYTES
             || self.has_all_events()
             || (events > 0 && is_slow())
     }
@@ -235,12 +256,8 @@ impl<'a> Step<'a> {
             format!(
                 "The execution reached the maximum size of its history ({HISTORY_MAX_BYTES} bytes)."
             )
-        } else if run.bytes() > RUN_MAX_BYTES {
-            format!(
-                "The inputs, results and variables of the execution's branches exceed {RUN_MAX_BYTES} bytes."
-            )
         } else {
-            return Ok(());
+            return check_size(run.bytes());
         };
         Err(Failure::new(RUNTIME, cause))
     }
@@ -359,7 +376,7 @@ impl<'a> Step<'a> {
             sources,
             &branch.input,
         )?;
-        let input = env.apply(state.input_path.as_ref(), env.input.clone())?;
+        let input = env.select(state.input_path.as_ref(), &env.input)?;
         if !state.is_jsonata && shows_input(state) {
             self.inspect(&branch.state, "afterInputPath", &input);
         }
@@ -400,7 +417,8 @@ impl<'a> Step<'a> {
         let mocked = match &state.kind {
             StateKind::Pass(Some(result)) => {
                 self.inspect(&branch.state, "result", result);
-                return self.exit(state, &state.exit, branch, &env, result.clone().into());
+                let result = env.meter.copy(result)?;
+                return self.exit(state, &state.exit, branch, &env, result.into());
             }
             StateKind::Pass(None) | StateKind::Succeed => {
                 let has_parameters = !state.is_jsonata && matches!(state.kind, StateKind::Pass(_));
@@ -472,7 +490,7 @@ impl<'a> Step<'a> {
         let mut data = StateData::from_input(state, branch, input);
         if let Some((name, text)) = result {
             data = StateData {
-                value: text.parse()?,
+                value: env.meter.parse(&text)?,
                 text: Some(text),
             };
             if name == "result" && matches!(state.kind, StateKind::Task(_)) {
@@ -481,7 +499,9 @@ impl<'a> Step<'a> {
             if let Some(selector) = state.result_selector.as_ref().filter(|_| name == "result") {
                 data = selector.evaluate(&env, &data.value)?.into();
             }
-            env.result = state.is_jsonata.then(|| (name, data.value.clone()));
+            if state.is_jsonata {
+                env.result = Some((name, env.meter.copy(&data.value)?));
+            }
         }
         self.exit(state, exit, branch, &env, data)
     }
@@ -495,14 +515,15 @@ impl<'a> Step<'a> {
         env: &Environment<'_>,
         result: StateData,
     ) -> Result<(), Fault> {
-        let mut assigned = Variables::new();
-        for (name, expression) in &exit.assign {
-            assigned.insert(
-                name.clone(),
-                Payload::from(&expression.evaluate(env, &result.value)?),
-            );
-        }
         let name = branch.state.clone();
+        let too_large = || Failure::data_limit(&name);
+        let (mut assigned, mut room) = (Variables::new(), PAYLOAD_MAX_BYTES);
+        for (variable, expression) in &exit.assign {
+            let value = expression.evaluate(env, &result.value)?;
+            let value = Payload::within(&value, room).ok_or_else(too_large)?;
+            room -= value.len();
+            assigned.insert(variable.clone(), value);
+        }
         let has_result_path = !state.is_jsonata
             && (state.kind.has_work() || matches!(state.kind, StateKind::Pass(_)));
         if has_result_path {
@@ -511,21 +532,24 @@ impl<'a> Step<'a> {
         let combined = match &exit.result_path {
             ResultPath::Replace => result,
             ResultPath::Discard => StateData {
-                value: env.input.clone(),
+                value: env.meter.copy(&env.input)?,
                 text: Some(branch.input.clone()),
             },
-            ResultPath::At(path) => path.insert(env.input.clone(), result.value)?.into(),
+            ResultPath::At(path) => path
+                .insert(env.meter.copy(&env.input)?, result.value)?
+                .into(),
         };
         if has_result_path {
             self.inspect(&name, "afterResultPath", &combined);
         }
         let output = match (&exit.output, combined.text) {
-            (None, Some(text)) => text,
-            (field, _) => Payload::from(&env.apply(field.as_ref(), combined.value)?),
+            (None, Some(text)) => Some(text).filter(|text| text.len() <= PAYLOAD_MAX_BYTES),
+            (field, _) => {
+                let value = env.apply(field.as_ref(), combined.value)?;
+                Payload::within(&value, PAYLOAD_MAX_BYTES)
+            }
         };
-        if output.len().max(assigned.values().map(Payload::len).sum()) > PAYLOAD_MAX_BYTES {
-            return Err(Failure::data_limit(&name).into());
-        }
+        let output = output.ok_or_else(too_large)?;
         let shown: Map<_, _> = assigned
             .iter()
             .map(|(name, value)| (name.clone(), value.as_str().into()))
@@ -661,6 +685,17 @@ impl<'a> Step<'a> {
     }
 }
 
+/// Checks the size of a run, or of a part before it is added.
+pub(super) fn check_size(bytes: usize) -> Result<(), Failure> {
+    if bytes <= RUN_MAX_BYTES {
+        return Ok(());
+    }
+    let cause = format!(
+        "The inputs, results and variables of the execution's branches exceed {RUN_MAX_BYTES} bytes."
+    );
+    Err(Failure::new(RUNTIME, cause))
+}
+
 /// Whether `TestState` shows the steps of a state's input, as AWS does.
 fn shows_input(state: &State) -> bool {
     !matches!(
@@ -693,7 +728,7 @@ impl From<Value> for StateData {
     }
 }
 
-impl std::fmt::Display for StateData {
+impl Display for StateData {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.text {
             Some(text) => formatter.write_str(text.as_str()),

@@ -8,9 +8,15 @@ use serde_json::{Value, json};
 use super::data::{Failure, Fault, PAYLOAD_MAX_BYTES, Payload, TIMEOUT, random_bytes};
 use super::definition::{State, StateKind, TaskState};
 use super::expression::{Environment, Expression, Scope};
+use super::fan_out::checked;
 use super::resource::{Pattern, Resource};
 use super::run::{Branch, Child, Phase, Stage, Task, TaskLimits, TaskResult};
 use super::step::{Call, CallRequest, Step};
+
+/// The memory of a call without its request: its task, its connection and its response.
+const CALL_BYTES: usize = PAYLOAD_MAX_BYTES + (32 << 10);
+/// The maximum length of an ARN in IAM's API.
+const ROLE_MAX_BYTES: usize = 2_048;
 
 impl Step<'_> {
     /// Returns a new task whose call this step's job makes.
@@ -42,11 +48,15 @@ impl Step<'_> {
         request: CallRequest,
     ) {
         let (secret, state) = (task.secret.clone(), branch.state.clone());
+        let found = self.interpreter.definition.states.get(&state);
+        let bytes = CALL_BYTES + request_bytes(&request, found.map(|state| &state.kind));
+        self.call_bytes += bytes;
         self.output.calls.push(Call {
             secret,
             state,
             event,
             request,
+            bytes,
         });
         task.stage = self.call_stage();
         branch.phase = Phase::Task(Box::new(task));
@@ -79,14 +89,13 @@ impl Step<'_> {
         );
         let role = |field: &Expression| {
             field.typed(&env, &input, "string", |value| {
-                value["RoleArn"].as_str().map(str::to_owned)
+                let arn = value["RoleArn"].as_str();
+                arn.filter(|arn| arn.len() <= ROLE_MAX_BYTES)
+                    .map(str::to_owned)
             })
         };
         let role = settings.credentials.as_ref().map(role).transpose()?;
-        let arguments = Payload::from(&self.arguments(state, &env, input)?);
-        if arguments.len() > PAYLOAD_MAX_BYTES {
-            return Err(Failure::data_limit(&branch.state).into());
-        }
+        let arguments = checked(&self.arguments(state, &env, input)?, &branch.state)?;
         if let Some(mock) = self
             .probe(&branch.state)
             .and_then(|probe| probe.mock.clone())
@@ -269,6 +278,18 @@ impl Step<'_> {
                 is_heartbeat,
             }),
         ))
+    }
+}
+
+/// Returns the memory of the copies that a call has of its request.
+fn request_bytes(request: &CallRequest, kind: Option<&StateKind>) -> usize {
+    // A function's event stays text. Other arguments are parsed, and converted to the service's input.
+    let is_parsed = matches!(kind, Some(StateKind::Task(task))
+        if matches!(&task.resource, Resource::Integration(one) if one.service != "lambda"));
+    match request {
+        CallRequest::Task { arguments, .. } if is_parsed => 4 * arguments.parsed_bytes(),
+        CallRequest::Task { arguments, .. } => 6 * arguments.len(),
+        CallRequest::MapRun(request) => 4 * request.bytes(),
     }
 }
 

@@ -26,6 +26,10 @@ impl Sources for FixedSources {
         buffer.copy_from_slice(&self.1.get().to_le_bytes()[..buffer.len()]);
     }
 
+    fn reserve(&self, _: usize) -> bool {
+        true
+    }
+
     fn evaluate_jsonata(&self, request: &str) -> Result<String, String> {
         Ok(crate::evaluate_jsonata(request))
     }

@@ -8,6 +8,7 @@ pub mod a_message_has_one_holder_at_a_time;
 pub mod a_sandbox_never_has_two_events;
 pub mod acknowledged_writes_are_never_lost_and_reads_never_go_back;
 pub mod an_accepted_event_is_run_to_its_end;
+pub mod an_account_below_its_share_loses_no_invocation;
 pub mod every_invocation_gets_one_response;
 pub mod grants_never_exceed_limits_in_any_replica;
 pub mod in_flight_is_never_above_a_reserved_limit;

@@ -1,4 +1,4 @@
-//! The running sandboxes of a worker exceed its memory only until its next measurement.
+//! The running sandboxes of a worker exceed its memory and tolerance only until its next measurement.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,8 @@ use crate::ledger::Observations;
 
 /// The memory of each worker, in MB.
 pub const WORKER_MIB: u64 = 64 * 1_024;
+/// The use above that for which a worker terminates nothing.
+const TOLERANCE_MIB: u64 = WORKER_MIB / 32;
 /// The longest time between two measurements, with a margin for slow clocks.
 const NOTICED_WITHIN_MS: u64 = 1_200;
 
@@ -19,7 +21,10 @@ pub fn check(seen: &mut Observations, at_ms: u64) {
             *used_mib.entry(event.worker.clone()).or_insert(0) += mib;
         }
     }
-    if used_mib.values().any(|mib| *mib > WORKER_MIB) {
+    if used_mib
+        .values()
+        .any(|mib| *mib > WORKER_MIB + TOLERANCE_MIB)
+    {
         seen.violate(
             "workers stay within their memory",
             at_ms,

@@ -76,6 +76,23 @@ pub(crate) async fn queues(
     exchange(gateway, account, "sqs", request, body.to_string().into()).await
 }
 
+/// Creates the role of all functions, with the permissions to read queues.
+pub(crate) async fn create_role(gateway: &str, account: &str) {
+    let trust = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":"sts:AssumeRole","Principal":{"Service":"lambda.amazonaws.com"}}]}"#;
+    let policy = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":["sqs:ReceiveMessage","sqs:DeleteMessage","sqs:GetQueueAttributes"],"Resource":"*"}]}"#;
+    for form in [
+        format!("Action=CreateRole&AssumeRolePolicyDocument={trust}"),
+        format!("Action=PutRolePolicy&PolicyName=queues&PolicyDocument={policy}"),
+    ] {
+        let request = http::Request::builder()
+            .method("POST")
+            .uri("/")
+            .header("content-type", "application/x-www-form-urlencoded");
+        let body = format!("{form}&RoleName=r&Version=2010-05-08");
+        exchange(gateway, account, "iam", request, body.into()).await;
+    }
+}
+
 async fn exchange(
     gateway: &str,
     account: &str,

@@ -25,14 +25,13 @@ pub(crate) async fn load(users: Users, mut rng: SimRng) {
     }
 }
 
-/// Sends one event invocation.
-pub(super) async fn send(
+/// Creates an event, and records it as sent.
+pub(super) fn record(
     users: &Users,
-    gateway: &str,
     function: &FunctionPlan,
     work_ms: u64,
     then: ScriptedAction,
-) {
+) -> ScriptedEvent {
     let nonce = users.control.phase().nonce();
     let event = ScriptedEvent {
         nonce,
@@ -49,6 +48,19 @@ pub(super) async fn send(
         done: 0,
     };
     users.ledger.seen().events.insert(nonce, sent);
+    event
+}
+
+/// Sends one event invocation.
+pub(super) async fn send(
+    users: &Users,
+    gateway: &str,
+    function: &FunctionPlan,
+    work_ms: u64,
+    then: ScriptedAction,
+) {
+    let event = record(users, function, work_ms, then);
+    let nonce = event.nonce;
     let path = format!("/2014-11-13/functions/{}/invoke-async/", function.name);
     let body = serde_json::to_value(&event).expect("an event is JSON");
     let response = client::call(gateway, function.account, "POST", &path, &body).await;

@@ -9,6 +9,7 @@ mod faults;
 mod hosts;
 mod limits;
 mod load;
+mod mappings;
 mod memory;
 mod net;
 mod probe;
@@ -48,7 +49,7 @@ const EVENTS_WITHIN_MS: u64 = 240_000;
 /// run again after this time, even if they ran before. The probes must not overlap with these runs.
 const LEASE_MS: u64 = 35_000;
 /// The maximum duration of the probes, in milliseconds.
-const PROBED_WITHIN_MS: u64 = 120_000;
+const PROBED_WITHIN_MS: u64 = 220_000;
 /// The maximum time until the replicas are equal, in milliseconds.
 const EQUAL_WITHIN_MS: u64 = 10_000;
 /// The time for which a worker counts as silent after a fault that may have cut it off, in

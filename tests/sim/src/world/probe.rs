@@ -67,7 +67,10 @@ pub(crate) async fn run(users: &Users) {
     }
     the_healed_cluster_serves::check(&mut users.ledger.seen(), &failing, now_ms());
     if users.plan.load.has_events {
-        super::memory::probe(users).await;
+        super::memory::probe(users, rng.fork()).await;
+    }
+    if users.plan.load.has_queues {
+        super::mappings::probe(users).await;
     }
     let reserved = users.plan.load.functions.iter().filter_map(|function| {
         let limit = function.reserved?;

@@ -11,6 +11,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use crate::invariants;
 use crate::ledger::{Ledger, RunningEvent};
@@ -24,8 +25,8 @@ const USUAL_MIB: u64 = 20;
 pub(crate) enum ScriptedAction {
     /// The function responds.
     Answer,
-    /// The function fills its memory, works for the same time again, and responds.
-    FillMemory,
+    /// The function fills this many MB, works for the same time again, and responds.
+    FillMemory(u64),
     /// The function posts an error.
     Fail,
     /// The function exits its process.
@@ -42,6 +43,17 @@ pub(crate) struct ScriptedEvent {
     pub(crate) function: String,
     pub(crate) work_ms: u64,
     pub(crate) then: ScriptedAction,
+}
+
+impl ScriptedEvent {
+    /// Reads an event, which may be the body of a batch's only SQS message.
+    fn from_payload(payload: &[u8]) -> Option<Self> {
+        let payload: serde_json::Value = serde_json::from_slice(payload).ok()?;
+        match payload["Records"][0]["body"].as_str() {
+            Some(body) => serde_json::from_str(body).ok(),
+            None => serde_json::from_value(payload).ok(),
+        }
+    }
 }
 
 /// The JSON body with which the fake function responds.
@@ -71,7 +83,7 @@ struct Runtime {
     value: u64,
     init_ms: u64,
     memory: Arc<FakeMemory>,
-    limit_mib: u64,
+    frozen: watch::Receiver<bool>,
     ledger: Ledger,
     sender: SendRequest<Full<Bytes>>,
 }
@@ -102,7 +114,7 @@ async fn play(inside: FakeSandbox, worker: String, ledger: Ledger) -> Option<Exi
         value: variable("VALUE").parse().unwrap_or(0),
         init_ms: variable("INIT_MS").parse().unwrap_or(10),
         memory: Arc::clone(&inside.memory),
-        limit_mib: inside.spec.memory_mib.into(),
+        frozen: inside.frozen.clone(),
         ledger,
         sender,
     };
@@ -119,17 +131,17 @@ impl Runtime {
     /// Handles one event. `None`: the Runtime API is closed.
     async fn handle_event(&mut self) -> Option<Option<ExitStatus>> {
         let (request_id, body) = self.call("GET", "invocation/next", Bytes::new()).await?;
-        let event: ScriptedEvent = serde_json::from_slice(&body).ok()?;
+        let event = ScriptedEvent::from_payload(&body)?;
         let inside = self.enter(&event);
         tokio::time::sleep(Duration::from_millis(event.work_ms)).await;
-        if event.then == ScriptedAction::FillMemory {
-            self.memory.set(self.limit_mib);
-            self.ledger.seen().running.get_mut(&inside.number)?.filled =
-                Some((self.limit_mib, now_ms()));
+        if let ScriptedAction::FillMemory(mib) = event.then {
+            self.memory.set(mib);
+            self.ledger.seen().running.get_mut(&inside.number)?.filled = Some((mib, now_ms()));
             tokio::time::sleep(Duration::from_millis(event.work_ms)).await;
+            self.frozen.wait_for(|frozen| !frozen).await.ok()?;
         }
         match event.then {
-            ScriptedAction::Answer | ScriptedAction::FillMemory => {
+            ScriptedAction::Answer | ScriptedAction::FillMemory(_) => {
                 drop(inside);
                 if let Some(sent) = self.ledger.seen().events.get_mut(&event.nonce) {
                     sent.done += 1;

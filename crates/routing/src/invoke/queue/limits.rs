@@ -8,6 +8,7 @@ use hearth_core::ids::MonotonicMs;
 use super::super::worker::Worker;
 use super::{InvokeError, State, VersionQueue, WorkerRow};
 use crate::rules::overload::{WAIT_MAX_MS, max_waiting, servable_in_time};
+use crate::rules::queue::WaitClass;
 use crate::throttles::GatewayLimit;
 
 /// How long the workers must lack memory for a new sandbox before the queue counts as overloaded,
@@ -64,7 +65,7 @@ impl State {
     /// wait.
     pub(super) fn rejection(
         &mut self,
-        is_async: bool,
+        class: WaitClass,
         deadline: MonotonicMs,
         now: MonotonicMs,
     ) -> Option<InvokeError> {
@@ -77,10 +78,13 @@ impl State {
             let reason = self.settings.quota.concurrency_reason().to_owned();
             return Some(InvokeError::Throttled { reason });
         }
-        let ahead = self.tickets.ahead(is_async);
+        if class.keeps_position {
+            return None;
+        }
+        let ahead = self.tickets.ahead(class.is_async);
         let is_too_long = if self.is_saturated(now) {
             ahead >= self.may_wait(deadline, now)
-        } else if !is_async && self.estimator(now).is_known() {
+        } else if !class.is_async && self.estimator(now).is_known() {
             let target = self.may_wait(deadline, now);
             self.traffic.standing.rejects(ahead, target, now)
         } else {
@@ -108,8 +112,9 @@ impl State {
     pub(super) fn shed(&mut self, now: MonotonicMs) {
         if self.is_saturated(now) {
             let retained = self.may_wait(MonotonicMs(u64::MAX), now);
-            let error = self.too_many(now);
-            self.reject_beyond(retained, || error.clone());
+            for ticket in self.tickets.shed_beyond(retained) {
+                self.reject(ticket, GatewayLimit::Memory.capacity_error());
+            }
         }
         if !self.settings.scale_out.allows_start(now) || self.sandboxes_left(now) == 0 {
             // One invocation may wait for each sandbox that exists or is starting.

@@ -34,7 +34,7 @@ use crate::rules::burst::BurstTracker;
 use crate::rules::demand::{DemandEstimator, GrowthPacer};
 use crate::rules::overload::{ServiceRate, StandingQueue};
 use crate::rules::placement::PermitWait;
-use crate::rules::queue::{SOON_MS, Ticket, WaitQueue};
+use crate::rules::queue::{SOON_MS, Ticket, WaitClass, WaitQueue};
 use crate::throttles::GatewayLimit;
 
 /// The time after which a requested sandbox start that has not appeared in a worker's report is
@@ -107,8 +107,7 @@ struct Traffic {
 pub(crate) struct Arrival {
     /// Whether a worker has rejected the invocation before.
     pub(crate) is_retry: bool,
-    /// Whether no client waits for the response.
-    pub(crate) is_async: bool,
+    pub(crate) class: WaitClass,
 }
 
 /// The result of an invocation's request for a sandbox.
@@ -206,6 +205,11 @@ impl VersionQueue {
         }
     }
 
+    /// Applies the version's current settings, which may change during a long wait.
+    pub(crate) fn configure(&self, settings: &VersionSettings) {
+        self.state.lock().configure(settings);
+    }
+
     /// Returns a free sandbox, or a position in the queue until `deadline`. That is the back of the
     /// queue, or the front for an invocation that has waited before.
     pub(crate) fn acquire(
@@ -217,12 +221,10 @@ impl VersionQueue {
         draws: [u64; 2],
     ) -> AcquireResult {
         let mut state = self.state.lock();
-        if !Arc::ptr_eq(&state.settings.pools, &settings.pools) {
-            state.settings = settings.clone();
-        }
+        state.configure(settings);
         let Arrival {
             is_retry: again,
-            is_async,
+            class,
         } = arrival;
         if !again {
             state.estimator(now).on_arrival();
@@ -234,10 +236,10 @@ impl VersionQueue {
         }
         // Harmless: `enqueue` fails only if the queue is full, and the caller is then throttled.
         let ticket = if again {
-            state.tickets.enqueue_first(deadline, is_async)
-        } else if let Some(error) = state.rejection(is_async, deadline, now) {
+            state.tickets.enqueue_first(deadline, class)
+        } else if let Some(error) = state.rejection(class, deadline, now) {
             return AcquireResult::Refused(error);
-        } else if let Ok(ticket) = state.tickets.enqueue(deadline, is_async) {
+        } else if let Ok(ticket) = state.tickets.enqueue(deadline, class) {
             ticket
         } else {
             return AcquireResult::Refused(state.too_many(now));
@@ -487,6 +489,12 @@ impl VersionQueue {
 }
 
 impl State {
+    fn configure(&mut self, settings: &VersionSettings) {
+        if !Arc::ptr_eq(&self.settings.pools, &settings.pools) {
+            self.settings = settings.clone();
+        }
+    }
+
     /// Returns the estimator of the demand, advanced to `now`.
     fn estimator(&mut self, now: MonotonicMs) -> &mut DemandEstimator {
         let busy = || {

@@ -20,7 +20,18 @@ const NOW: MonotonicMs = MonotonicMs(1_000);
 const LATER: MonotonicMs = MonotonicMs(31_000);
 const RETRY: Arrival = Arrival {
     is_retry: true,
-    is_async: false,
+    class: WaitClass {
+        is_async: false,
+        keeps_position: false,
+    },
+};
+/// An invocation that nobody would retry.
+const TASK: Arrival = Arrival {
+    is_retry: false,
+    class: WaitClass {
+        is_async: false,
+        keeps_position: true,
+    },
 };
 
 fn settings() -> VersionSettings {
@@ -272,7 +283,10 @@ fn a_synchronous_call_passes_waiting_events() {
     let (queue, workers) = (queue(), [worker(1, 9, 8_192)]);
     let event = Arrival {
         is_retry: false,
-        is_async: true,
+        class: WaitClass {
+            is_async: true,
+            keeps_position: false,
+        },
     };
     let acquire = |_| queue.acquire(&settings(), event, LATER, NOW, [0, 0]);
     let _events: Vec<_> = (0..QUEUE_PER_FUNCTION).map(acquire).collect();
@@ -446,6 +460,49 @@ fn only_so_many_wait_for_memory_that_is_at_work() {
     }
     assert!(matches!(acquire(later), Waiting { .. }));
     drop(waiting);
+}
+
+#[test]
+fn invocations_that_nobody_retries_wait_for_memory_in_order_until_their_deadline() {
+    let (queue, a, settings) = (queue(), worker(1, 1_000, 256), settings());
+    let workers = [Arc::clone(&a)];
+    let acquire = |arrival, now| match queue.acquire(&settings, arrival, LATER, now, [0, 0]) {
+        Waiting { slot, .. } => slot,
+        other => panic!("{other:?}"),
+    };
+    let stay_full = |now| {
+        queue.on_start_rejected(&a, StartRejection::NoMemory, now);
+        queue.plan(&workers, &workers, now);
+    };
+    let mut first = acquire(TASK, NOW);
+    let mut client = acquire(Arrival::default(), NOW);
+    let mut second = acquire(TASK, NOW);
+    stay_full(NOW);
+    stay_full(NOW.plus(600));
+    let full = Some(Err(GatewayLimit::Memory.capacity_error()));
+    assert_eq!(bound(&mut client), full);
+
+    let mut third = acquire(TASK, NOW.plus(600));
+    stay_full(NOW.plus(29_000));
+    assert_eq!(queue.waiting(), 3);
+    queue.on_report(&a, free(2, 0), [0, 0], NOW.plus(29_000));
+    assert_eq!(bound(&mut first), Some(Ok(1)));
+    assert_eq!(bound(&mut second), Some(Ok(1)));
+    stay_full(LATER);
+    assert_eq!(bound(&mut third), full);
+}
+
+#[test]
+fn a_concurrency_limit_also_throttles_invocations_that_nobody_retries() {
+    let (queue, a, settings) = (queue(), worker(1, 0, 8_192), settings());
+    let acquire = || queue.acquire(&settings, TASK, LATER, NOW, [0, 0]);
+    let Waiting { mut slot, .. } = acquire() else {
+        panic!("nothing is free");
+    };
+    queue.throttle(from_ref(&a), "Reason", NOW);
+    let throttled = bound(&mut slot).unwrap().unwrap_err();
+    assert!(!throttled.is_lack_of_capacity(), "{throttled}");
+    assert!(matches!(acquire(), AcquireResult::Refused(_)));
 }
 
 #[test]

@@ -8,7 +8,10 @@
 //! Messages that the function did not process stay in the queue. They are hidden until the queue's
 //! visibility timeout expires, and are then received again. The queue's own redrive policy says how
 //! often. A throttle does not count as one of these receives: the batch waits here for as long as
-//! it is hidden, and nothing more is received until the batch has its next run slot.
+//! it is hidden, and nothing more is received until the batch has its next run slot. While the
+//! workers are full, `hold` keeps the batch hidden.
+
+mod hold;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,14 +25,15 @@ use hearth_core::limits::TRACE_ID_MAX_BYTES;
 use hearth_kit::requests::QueueMessage;
 use hearth_node::clock::SharedClock;
 use hearth_records::TraceHeader;
-use hearth_routing::InvocationOrigin;
 use hearth_routing::lineage;
 use hearth_routing::lineage::LineageId;
+use hearth_routing::{InvocationOrigin, WaitTracker};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
+use self::hold::{KnownTimeout, VisibilityHold};
 use super::EventSource;
 use super::count::{AsyncCounter, CounterGuard};
 use super::memory::{BatchMemoryBudget, MemoryReservation};
@@ -51,6 +55,8 @@ const POLL: Duration = Duration::from_secs(2);
 const FIRST: u32 = 5;
 /// Bounds of the pause before a throttled batch is tried again.
 const RETRY_BACKOFF: Backoff = Backoff::from_millis(100, 5_000);
+/// The longest such pause after a lack of capacity. The run slots already limit the attempts.
+const CAPACITY_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The visibility timeout if the queue reports none: SQS's default.
 const VISIBILITY_DEFAULT: Duration = Duration::from_secs(30);
 /// The name of the message attribute that holds the sender's trace header.
@@ -63,7 +69,10 @@ const LINKED_TRACES_MAX: usize = 100;
 pub(super) struct Reader {
     events: Arc<EventRunner>,
     receiver: EventReceiver,
+    /// The id of the mapping.
+    id: String,
     arn: String,
+    visibility_timeout: KnownTimeout,
     rules: QueueRules,
     memory: Arc<BatchMemoryBudget>,
     /// The number of the mapping's active batches, including those of the readers that this one
@@ -71,7 +80,7 @@ pub(super) struct Reader {
     slots: Arc<AsyncCounter>,
     run_slots: Arc<RunSlots>,
     /// The number of batches that the function did not accept, for example because of a throttle,
-    /// and that are waiting for a new run slot.
+    /// and that are waiting for a new run slot or for a sandbox.
     rejected: Arc<AsyncCounter>,
     /// The count of receives in flight.
     polling: Arc<AsyncCounter>,
@@ -128,6 +137,8 @@ impl Reader {
         Self {
             events,
             receiver: EventReceiver::new(account, source),
+            id: mapping.id.clone(),
+            visibility_timeout: KnownTimeout::default(),
             arn: mapping.source_arn.clone().unwrap_or_default(),
             rules: QueueRules::from_mapping(mapping),
             memory,
@@ -329,22 +340,25 @@ impl Reader {
         // Free the records now, because the events contain copies of them and the invocations may
         // take a long time.
         drop(records);
+        let hold = VisibilityHold::new(self, found, since);
         let mut begin = 0;
         let mut last = None;
         for (end, event) in events {
             if let Some((_, is_done)) = last {
-                let hidden = self.hidden_for(found).await;
-                let waited = Duration::from_millis(self.events.functions.now().since(since));
-                if !self
-                    .rules
-                    .should_continue(is_done, hidden.saturating_sub(waited))
-                {
+                let left = hold.visibility().await.left;
+                if !self.rules.should_continue(is_done, left) {
                     break;
                 }
             }
-            let messages = &messages[begin..end];
-            let attempt = self.invoke(found, messages, event, since, &mut run_slot);
-            last = Some(attempt.await);
+            let of_event = &messages[begin..end];
+            let attempt = Box::pin(self.invoke(found, of_event, event, &hold, &mut run_slot));
+            last = Some(match hold.during(&messages[begin..], attempt).await {
+                Some((end @ AttemptOutcome::Succeeded, outcomes)) => {
+                    (end, self.settle(found, of_event, &outcomes).await)
+                }
+                Some((end, _)) => (end, false),
+                None => (AttemptOutcome::NoCapacity, false),
+            });
             begin = end;
         }
         if let Some((end, _)) = last {
@@ -382,21 +396,21 @@ impl Reader {
         messages
     }
 
-    /// Invokes the function with one event, and retries until the function accepts it or its
-    /// messages are about to become visible to other readers. Also returns whether the function
-    /// processed all of the messages.
+    /// Invokes the function with one event. After a lack of capacity, it retries for as long as the
+    /// mapping exists. After a throttle or an error of Hearth, it retries until the messages are
+    /// about to become visible to other readers.
     async fn invoke(
         &self,
         found: &ResolvedReceiver,
         messages: &[QueueMessage],
         batch: SourceBatch,
-        since: MonotonicMs,
+        hold: &VisibilityHold<'_>,
         run_slot: &mut RunSlot,
-    ) -> (AttemptOutcome, bool) {
+    ) -> (AttemptOutcome, RecordOutcomes) {
         let trace_id = trace(messages, found.mark().0)
             .map_or_else(|| self.events.functions.new_trace_id(), String::clone);
         let mut pause = RETRY_BACKOFF.first;
-        let mut hidden = None;
+        let mut throttled_for = Duration::ZERO;
         loop {
             let sent = OutgoingEvent {
                 request_id: self.events.functions.node_env.random.uuid(),
@@ -417,30 +431,46 @@ impl Reader {
             });
             let failed = outcomes.retried(ids.len()).count();
             self.count(Activity::Completed { failed });
-            match end {
-                AttemptOutcome::Succeeded => {
-                    return (end, self.settle(found, messages, &outcomes).await);
+
+            let is_retried = match end {
+                AttemptOutcome::NoCapacity => {
+                    let _held = (self.rejected.add(), WaitTracker::begin_wait());
+                    run_slot.release_rejected(end);
+                    next_slot_of(run_slot, pause.min(CAPACITY_PAUSE_MAX)).await;
+                    self.is_wanted()
                 }
                 AttemptOutcome::Throttled | AttemptOutcome::SystemError => {
                     let _rejected = self.rejected.add();
                     run_slot.release_rejected(end);
-                    let hidden_for = match hidden {
-                        Some(known) => known,
-                        None => *hidden.insert(self.hidden_for(found).await),
-                    };
+                    let hidden = hold.visibility().await;
                     let timeout_s = latest.as_ref().unwrap_or(found).timeout_s();
-                    let waited = Duration::from_millis(self.events.functions.now().since(since));
+                    // An extension during a wait for capacity gives throttles no more time.
+                    let used = throttled_for.max(hidden.timeout.saturating_sub(hidden.left));
                     let left =
-                        QueueRules::latest_start(hidden_for, timeout_s).saturating_sub(waited);
-                    let again = next_slot_of(run_slot, pause);
-                    if left <= pause || tokio::time::timeout(left, again).await.is_err() {
-                        return (end, false);
-                    }
-                    pause = RETRY_BACKOFF.after(pause);
+                        QueueRules::latest_start(hidden.timeout, timeout_s).saturating_sub(used);
+                    let before = self.events.functions.now();
+                    let again = tokio::time::timeout(left, next_slot_of(run_slot, pause));
+                    let has_slot = left > pause && again.await.is_ok();
+                    throttled_for +=
+                        Duration::from_millis(self.events.functions.now().since(before));
+                    has_slot
                 }
-                _ => return (end, false),
+                _ => false,
+            };
+            if !is_retried {
+                return (end, outcomes);
             }
+            pause = RETRY_BACKOFF.after(pause);
         }
+    }
+
+    /// Whether batches that wait should still run: the mapping exists, and its account is active.
+    fn is_wanted(&self) -> bool {
+        self.receiver.exists(&self.events, &self.id)
+            && self
+                .events
+                .mirror
+                .is_account_active(&self.receiver.key.account)
     }
 
     /// Returns the batching window, in seconds, for a batch that starts with `messages` messages.
@@ -486,8 +516,7 @@ impl Reader {
             return 0;
         }
         let handles: Vec<&str> = messages.iter().map(|m| m.receipt_handle.as_str()).collect();
-        let role = found.role();
-        let request = self.receiver.sender(&self.events, role);
+        let request = self.receiver.settling_sender(&self.events, found.role());
         let deleted = self
             .events
             .services
