@@ -17,7 +17,8 @@ def accounts(cluster, *arguments, check=True):
 
 
 class Account:
-    session = boto3.Session()
+    # A session cannot create clients in two threads at once.
+    session, session_lock = boto3.Session(), threading.Lock()
     with_role = Cluster.with_role
 
     def __init__(self, cluster, keys):
@@ -30,14 +31,15 @@ class Account:
         return self.cluster.info
 
     def client(self, service="lambda", retries=0, **config):
-        return self.session.client(
-            service,
-            endpoint_url=self.info["endpoint"],
-            region_name=self.info["region"],
-            aws_access_key_id=self.keys["AccessKeyId"],
-            aws_secret_access_key=self.keys["SecretAccessKey"],
-            config=Config(retries={"max_attempts": retries}, **config),
-        )
+        with self.session_lock:
+            return self.session.client(
+                service,
+                endpoint_url=self.info["endpoint"],
+                region_name=self.info["region"],
+                aws_access_key_id=self.keys["AccessKeyId"],
+                aws_secret_access_key=self.keys["SecretAccessKey"],
+                config=Config(retries={"max_attempts": retries}, **config),
+            )
 
     def arn(self, service, resource):
         return f"arn:aws:{service}:{self.info['region']}:{self.id}:{resource}"

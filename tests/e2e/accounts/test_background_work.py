@@ -1,8 +1,9 @@
 """Each kind of background work against a rate limit, a suspension, a revoked key, a deleted role and a `Deny`.
 
-Each kind gets an account of its own, red, and a backlog of 60 units there. A rate of 2 keeps the backlog going for about 30
+Each kind gets an account of its own, red, and a backlog of 80 units there. A rate of 2 keeps the backlog going for about 40
 seconds, without any request of red. Every unit leaves an effect with a time, usually a message in a queue of blue."""
 
+import contextlib
 import datetime
 import functools
 import json
@@ -13,13 +14,16 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from botocore.exceptions import BotoCoreError, ClientError
 
 from support.accounts import Account, accounts, create_account
 from support.harness import Cluster, create, permit_service, until
 from support.principals import allow, create_role, create_user, deny, error_of, policy
 from support.workflows import Workflows, chain, task
 
-UNITS, RATE = 60, 2
+UNITS, RATE = 80, 2
+# With more kinds at once, a debug build on a shared core falls behind, and backlogs end before a control applies.
+KINDS_AT_ONCE = 4
 # The time for which stopped work is watched.
 WATCH_S = 2.5
 PRINT = {"app.py": "def handler(event, context):\n    print('EFFECT')\n"}
@@ -45,14 +49,9 @@ def blue(cluster):
     return create_account(cluster, "blue")
 
 
-# Creating a client takes long, and a session does not allow it in two threads at once.
-CLIENT_LOCK = threading.Lock()
-
-
 @functools.cache
 def client(account, service):
-    with CLIENT_LOCK:
-        return account.client(service, retries=20)
+    return account.client(service, retries=20)
 
 
 def in_batches(entry):
@@ -282,11 +281,15 @@ class Rotation(FunctionWork):
             self.api("secretsmanager").create_secret(Name=f"s{number}", SecretString="x")
 
     def start(self):
-        # The response comes after the last step.
         secrets, function = self.api("secretsmanager"), self.red.arn("lambda", "function:f")
+
+        def rotate(name):
+            # The response comes after the last step, so that of a stopped rotation may never come.
+            with contextlib.suppress(BotoCoreError, ClientError):
+                secrets.rotate_secret(SecretId=name, RotationLambdaARN=function)
+
         for number in range(UNITS // 4):
-            members = {"SecretId": f"s{number}", "RotationLambdaARN": function}
-            threading.Thread(target=error_of, args=[secrets.rotate_secret], kwargs=members, daemon=True).start()
+            threading.Thread(target=rotate, args=[f"s{number}"], daemon=True).start()
             time.sleep(1 / RATE)
 
     def deny(self):
@@ -294,9 +297,9 @@ class Rotation(FunctionWork):
 
 
 class Stack(Work):
-    """A stack of the root user, whose effects are its parameters."""
+    """A stack of the root user, whose effects are its parameters. Each resource takes several writes."""
 
-    service, is_callers = "cloudformation", True
+    service, is_callers, units = "cloudformation", True, 60
 
     def prepare(self):
         self.stacks = self.api("cloudformation")
@@ -307,7 +310,7 @@ class Stack(Work):
             after = {"DependsOn": f"P{number - 1}"} if number else {}
             return {"Type": "AWS::SSM::Parameter", "Properties": properties, **after}
 
-        template = json.dumps({"Resources": {f"P{number}": parameter(number) for number in range(UNITS)}})
+        template = json.dumps({"Resources": {f"P{number}": parameter(number) for number in range(self.units)}})
         role = {"RoleARN": self.role} if self.role else {}
         self.stacks.create_stack(StackName="s", TemplateBody=template, DisableRollback=True, **role)
 
@@ -343,20 +346,27 @@ def subclasses(kind):
     return {found for one in kind.__subclasses__() for found in (one, *subclasses(one))}
 
 
-KINDS = sorted((kind for kind in subclasses(Work) if kind.service), key=lambda kind: kind.__name__)
+# Schedules come first, because they wait for their time.
+KINDS = sorted((kind for kind in subclasses(Work) if kind.service), key=lambda kind: (kind != Schedule, kind.__name__))
 
 
-def failures(cluster, blue, name, scenario, kinds=KINDS):
-    """Runs a scenario for all kinds at once. Returns the errors by the names of the kinds."""
-    works = [kind(cluster, blue, name) for kind in kinds]
+def sweep(cluster, blue, name, scenario, kinds=KINDS):
+    """Runs a scenario for each kind. The first line of a failure names every kind that failed."""
 
-    def run(work):
-        work.begin()
-        scenario(work)
+    def run(kind):
+        work = kind(cluster, blue, name)
+        try:
+            work.begin()
+            scenario(work)
+        finally:
+            # The rest of the backlog would slow down the next kinds.
+            accounts(cluster, "suspend", work.name)
 
-    with ThreadPoolExecutor(len(works)) as pool:
-        runs = {type(work).__name__: pool.submit(run, work) for work in works}
-    return "\n".join(f"{kind}: {run.exception()}" for kind, run in runs.items() if run.exception())
+    with ThreadPoolExecutor(KINDS_AT_ONCE) as pool:
+        runs = {kind.__name__: pool.submit(run, kind) for kind in kinds}
+    errors = {kind: run.exception() for kind, run in runs.items() if run.exception()}
+    if errors:
+        pytest.fail(f"{', '.join(errors)}: " + "\n".join(f"{error} ({kind})" for kind, error in errors.items()))
 
 
 def test_each_service_with_background_work_is_swept():
@@ -373,7 +383,8 @@ def test_work_keeps_to_the_rate_pauses_while_suspended_and_loses_nothing(cluster
         start, end = work.watch()
         accounts(cluster, "update", work.name, "--request-rate", 0)
         accounts(cluster, "resume", work.name)
-        times = until(lambda: len(found := work.effects()) >= work.units and found, "the backlog is complete", every=1)
+        until(lambda: len(work.effects()) >= work.units, "the backlog is complete", timeout=180, every=1)
+        times = work.effects()
 
         # A burst and an overdraft of a second's worth each are allowed.
         before = [at - work.started for at in times if at < start]
@@ -381,7 +392,7 @@ def test_work_keeps_to_the_rate_pauses_while_suspended_and_loses_nothing(cluster
         assert [at for at in times if start <= at < end] == []
         assert times[-1] >= end, "the backlog was complete, so the test shows nothing"
 
-    assert failures(cluster, blue, "suspended", scenario) == ""
+    sweep(cluster, blue, "suspended", scenario)
 
 
 @pytest.mark.long
@@ -397,7 +408,7 @@ def test_a_revoked_key_stops_only_its_own_work_and_a_deleted_role_stops_the_role
             work.delete_role()
             work.check_stopped()
 
-    assert failures(cluster, blue, "revoked", scenario) == ""
+    sweep(cluster, blue, "revoked", scenario)
 
 
 @pytest.mark.long
@@ -406,7 +417,7 @@ def test_a_deny_stops_running_work(cluster, blue):
         work.deny()
         work.check_stopped()
 
-    assert failures(cluster, blue, "denied", scenario, [kind for kind in KINDS if kind.deny]) == ""
+    sweep(cluster, blue, "denied", scenario, [kind for kind in KINDS if kind.deny])
 
 
 def test_nested_executions_keep_to_the_rate(cluster):
