@@ -3,7 +3,7 @@ services report it.
 
 A stack has one resource for each property of a type (`stack_cases.py`). The property is added, changed and removed, and
 each of these steps first fails twice: in the resource itself and in a later one. Drift detection must find nothing.
-Then the logical ids change, and the stacks are deleted with both policies. `make test` has four types, and
+Then the logical ids change, and the stacks are deleted with both policies. The suite `e2e` has three types, and
 `make test SUITE=stacks` has all. HEARTH_STACK_TYPES selects types by a regular expression."""
 
 import concurrent.futures
@@ -29,8 +29,8 @@ from support.stacks import (
     template,
 )
 
-IN_MAKE_TEST = "DynamoDB::Table|Events::Rule|SNS::Subscription|V2::Route"
-SELECTED = [kind for kind in CASES if re.search(os.environ.get("HEARTH_STACK_TYPES", IN_MAKE_TEST), kind)]
+DEFAULT_TYPES = "Events::Rule|SNS::Subscription|V2::Route"
+SELECTED = [kind for kind in CASES if re.search(os.environ.get("HEARTH_STACK_TYPES", DEFAULT_TYPES), kind)]
 
 
 def exercise(api, number, case):
