@@ -15,7 +15,10 @@ const RESERVATIONS_SHOWN_MAX: usize = 10;
 pub(super) async fn check(report: &mut Report, at: &MembersArgs, nodes: &[NodeSummary]) {
     match Capacity::for_cluster(nodes) {
         Some(capacity) if capacity.saturation_percent() >= SATURATION_WARN_PERCENT => {
-            let fix = "CPU or memory is short: add workers if this lasts; `hearth top` shows the busiest functions";
+            let fix = format!(
+                "{} is short: add workers if this lasts; `hearth top` shows the busiest functions",
+                scarce_resource(&capacity)
+            );
             report.warn("capacity", capacity.to_string(), fix);
         }
         Some(capacity) => report.ok("capacity", capacity.to_string()),
@@ -28,6 +31,18 @@ pub(super) async fn check(report: &mut Report, at: &MembersArgs, nodes: &[NodeSu
             let fix = "fix the findings above, and try again";
             report.warn("reservations", format!("not checked: {error:#}"), fix);
         }
+    }
+}
+
+/// Names what saturates the workers. Idle sandboxes hold memory that can be reclaimed, so a high
+/// use of memory does not rule out the CPU.
+fn scarce_resource(capacity: &Capacity) -> &'static str {
+    let taken_mib =
+        (capacity.charged_mib.max(capacity.used_mib)).saturating_add(capacity.reserved_mib);
+    if taken_mib < capacity.total_mib / 100 * u64::from(SATURATION_WARN_PERCENT) {
+        "CPU time"
+    } else {
+        "CPU time or memory"
     }
 }
 
@@ -54,4 +69,28 @@ fn check_reservations(report: &mut Report, unbacked: &[UnbackedReservation]) {
         "reservations",
         "all reserved concurrency is backed by memory",
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn saturation_beside_free_memory_is_a_lack_of_cpu_time() {
+        for (charged_mib, used_mib, reserved_mib, expected) in [
+            (1_000, 500, 0, "CPU time"),
+            (9_000, 500, 0, "CPU time or memory"),
+            (1_000, 9_000, 0, "CPU time or memory"),
+            (1_000, 500, 8_000, "CPU time or memory"),
+        ] {
+            let capacity = Capacity {
+                total_mib: 10_000,
+                charged_mib,
+                used_mib,
+                reserved_mib,
+                ..Capacity::default()
+            };
+            assert_eq!(scarce_resource(&capacity), expected, "{capacity}");
+        }
+    }
 }

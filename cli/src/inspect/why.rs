@@ -146,7 +146,7 @@ fn not_found(args: &WhyArgs) -> String {
              `hearth why --function NAME` explains the latest failure of a function."
         ),
         (None, Some(name)) => format!("no failure of a function {name:?} is recorded: it had none, or has another name. `hearth top` shows the active functions."),
-        (None, None) => "no failure is recorded for the functions that you may see. To explain a success, give its request id, which `hearth top` and the function's log show.".to_owned(),
+        (None, None) => "no failure is recorded for the functions that you may see. To explain a success, give its request id, which the function's log shows.".to_owned(),
     }
 }
 

@@ -37,7 +37,7 @@ pub struct RequestInfo {
     pub on_behalf_of: Option<String>,
     /// The number of workflows on this thread's stack that wait for the request.
     pub nesting: u8,
-    /// How the calls that are made for this request are admitted.
+    /// The kind of work, which decides the admission of the handler's own calls.
     pub work: WorkKind,
 }
 

@@ -131,7 +131,7 @@ mod tests {
         assert_eq!(large, [Some(0), Some(1_000)]);
     }
 
-    /// Each of 400 calls asks again when it is told to, as workflows and deliveries do.
+    /// Each of 400 calls retries after the returned delay, as workflows and deliveries do.
     #[test]
     fn a_backlog_runs_at_the_rate_and_leaves_the_clients_theirs() {
         let (rates, account) = (RequestRates::default(), "111111111111".parse().unwrap());

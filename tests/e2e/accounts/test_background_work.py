@@ -22,7 +22,7 @@ from support.principals import allow, create_role, create_user, deny, error_of, 
 from support.workflows import Workflows, chain, task
 
 UNITS, RATE = 80, 2
-# With more kinds at once, a debug build on a shared core falls behind, and backlogs end before a control applies.
+# Limits the load on a debug build that shares a core: each control must apply while its backlog lasts.
 KINDS_AT_ONCE = 4
 # The time for which stopped work is watched.
 WATCH_S = 2.5

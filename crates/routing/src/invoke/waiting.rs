@@ -13,11 +13,11 @@ pub enum WaitPolicy {
     /// The caller retries, as an SDK or a dispatcher of events does. The invocation is throttled as
     /// soon as the queue is too long.
     Shed,
-    /// Nobody retries, and a client waits. The invocation keeps its position for `queue_timeout`,
-    /// but is throttled if the queue is full.
+    /// The caller does not retry, and a client waits. The invocation keeps its position for
+    /// `queue_timeout`, but is throttled if the queue is full.
     Interactive,
-    /// Nobody retries, and no client waits. The invocation waits for this long, if necessary for a
-    /// position in a full queue. The caller limits the number of such invocations.
+    /// The caller does not retry, and no client waits. The invocation waits for this long, if
+    /// necessary for a position in a full queue. The caller limits the number of such invocations.
     Background(Duration),
 }
 

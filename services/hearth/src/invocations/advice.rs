@@ -200,9 +200,10 @@ fn failure(record: &InvocationRecord) -> Option<String> {
         Outcome::PlatformError if kind == "MemoryPressure" => format!(
             "The worker ran out of memory, and pausing sandboxes did not make room in time. Retry; \
              events are retried automatically. If this sandbox was above the function's usual use, \
-             the worker now sets aside the full {} MB for it. Provisioned concurrency is never \
-             paused or terminated. Operators can lower memory_overcommit.",
-            function.memory_mb
+             the worker now sets aside the full {} MB for it. A timeout above {} s lets it wait \
+             longer. Provisioned concurrency is never paused or terminated. Operators can lower \
+             memory_overcommit.",
+            function.memory_mb, function.timeout_seconds
         ),
         Outcome::PlatformError => format!(
             "The cluster failed, not the function: {message}. Operators can run hearth doctor."

@@ -463,7 +463,7 @@ fn only_so_many_wait_for_memory_that_is_at_work() {
 }
 
 #[test]
-fn invocations_that_nobody_retries_wait_for_memory_in_order_until_their_deadline() {
+fn invocations_without_retries_wait_for_memory_in_order_until_their_deadline() {
     let (queue, a, settings) = (queue(), worker(1, 1_000, 256), settings());
     let workers = [Arc::clone(&a)];
     let acquire = |arrival, now| match queue.acquire(&settings, arrival, LATER, now, [0, 0]) {
@@ -493,7 +493,7 @@ fn invocations_that_nobody_retries_wait_for_memory_in_order_until_their_deadline
 }
 
 #[test]
-fn a_concurrency_limit_also_throttles_invocations_that_nobody_retries() {
+fn a_concurrency_limit_also_throttles_invocations_without_retries() {
     let (queue, a, settings) = (queue(), worker(1, 0, 8_192), settings());
     let acquire = || queue.acquire(&settings, TASK, LATER, NOW, [0, 0]);
     let Waiting { mut slot, .. } = acquire() else {
