@@ -277,7 +277,15 @@ impl S3Target {
         let mut actions = actions(known, &parts.method, |name| self.has(name), usual);
         let is_upload = actions.iter().any(|action| action == "s3:PutObject");
         if is_upload {
-            let sent = OF_HEADERS.iter().filter(|one| headers.contains_key(one.0));
+            // These two ACLs open the object to nobody else, and AWS accepts them without a permission.
+            let needs_permission = |name: &str| {
+                let is_exempt = |value: &http::HeaderValue| {
+                    name == "x-amz-acl"
+                        && (value == "private" || value == "bucket-owner-full-control")
+                };
+                !headers.get_all(name).iter().all(is_exempt)
+            };
+            let sent = OF_HEADERS.iter().filter(|one| needs_permission(one.0));
             actions.extend(sent.map(|(_, action)| (*action).to_owned()));
         }
         // "You must have READ access to the object" to get its attributes.

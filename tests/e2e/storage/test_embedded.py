@@ -68,10 +68,12 @@ def test_objects_are_written_read_listed_and_deleted(s3):
     assert read["ETag"] == f'"{hashlib.md5(keys[2].encode()).hexdigest()}"'
     part = s3.get_object(Bucket="objects", Key="c/d/e", Range="bytes=2-3")
     assert (part["Body"].read(), part["ContentRange"]) == (b"d/", "bytes 2-3/5")
-    assert (
-        code(s3.get_object, Bucket="objects", Key="b", IfNoneMatch=s3.head_object(Bucket="objects", Key="b")["ETag"])[1]
-        == 304
-    )
+    etag = s3.head_object(Bucket="objects", Key="b")["ETag"]
+    for read in (s3.get_object, s3.head_object):
+        with pytest.raises(ClientError) as caught:
+            read(Bucket="objects", Key="b", IfNoneMatch=etag)
+        head = caught.value.response["ResponseMetadata"]
+        assert (head["HTTPStatusCode"], head["HTTPHeaders"]["etag"]) == (304, etag)
     assert code(s3.put_object, Bucket="objects", Key="b", Body=b"", IfNoneMatch="*") == ("PreconditionFailed", 412)
     assert code(s3.get_object, Bucket="objects", Key="none") == ("NoSuchKey", 404)
     assert code(s3.head_object, Bucket="none-such", Key="none")[1] == 404
@@ -135,6 +137,24 @@ def test_a_large_object_is_sent_in_parts_and_read_by_a_presigned_url(cluster, s3
     assert [found["Key"] for found in s3.list_multipart_uploads(Bucket="large")["Uploads"]] == ["left"]
     s3.abort_multipart_upload(Bucket="large", Key="left", UploadId=upload)
     assert code(s3.list_parts, Bucket="large", Key="left", UploadId=upload) == ("NoSuchUpload", 404)
+
+
+def test_the_completion_of_an_upload_can_be_repeated_until_its_object_is_replaced(s3):
+    make(s3, "repeated")
+    s3.put_bucket_versioning(Bucket="repeated", VersioningConfiguration={"Status": "Enabled"})
+    place = {"Bucket": "repeated", "Key": "k"}
+    upload = {**place, "UploadId": s3.create_multipart_upload(**place)["UploadId"]}
+    part = {"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=b"part")["ETag"]}
+
+    def complete(**changed):
+        response = s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [{**part, **changed}]})
+        return response["ETag"], response["VersionId"]
+
+    assert complete() == complete()
+    assert len(s3.list_object_versions(Bucket="repeated")["Versions"]) == 1
+    assert code(complete, ETag="0" * 32) == ("NoSuchUpload", 404)
+    s3.put_object(**place, Body=b"newer")
+    assert code(complete) == ("NoSuchUpload", 404)
 
 
 @pytest.mark.parametrize("kind", ["FULL_OBJECT", "COMPOSITE"])

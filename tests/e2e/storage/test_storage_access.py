@@ -109,6 +109,18 @@ def bucket(cluster, name):
     return root
 
 
+def test_only_an_acl_that_shares_an_object_needs_its_own_permission(cluster):
+    root = bucket(cluster, "canned")
+    ownership = {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
+    root.put_bucket_ownership_controls(Bucket="canned", OwnershipControls=ownership)
+    s3 = user(cluster, "canned", allow("s3:PutObject", "arn:aws:s3:::canned/*"))("s3")
+    for acl in ("private", "bucket-owner-full-control"):
+        s3.put_object(Bucket="canned", Key="k", ACL=acl)
+        denied(s3.put_object_acl, Bucket="canned", Key="k", ACL=acl)
+    root.put_object(Bucket="canned", Key="k", ACL="bucket-owner-read")
+    denied(s3.put_object, Bucket="canned", Key="k", ACL="bucket-owner-read")
+
+
 @pytest.mark.parametrize("version", ["s3", "s3v4"])
 def test_a_presigned_upload_does_not_become_a_copy(cluster, version):
     name = f"presigned-{version}"

@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use crc_fast::CrcAlgorithm;
 use s3s::dto::*;
-use s3s::{S3Error, S3Result, s3_error};
+use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
 use super::customer_keys::EncryptionInfo;
 use super::error::{self, RequestError};
@@ -15,7 +15,7 @@ use super::files::{ChecksumValue, DEFAULT_ALGORITHM, DeclaredDigests};
 use super::parts::Part;
 use super::store::{BucketStore, FileChanges};
 use super::uploads::{self, PART_NUMBER_MAX, StoredPart, Upload, UploadRef};
-use super::versions::{KeyState, NewVersion, ObjectEntry, WriteCondition};
+use super::versions::{KeyState, NewVersion, ObjectEntry, Version, WriteCondition};
 use super::{lifecycle, lists};
 use crate::store::{StoreError, Transaction, internal};
 
@@ -161,14 +161,14 @@ fn size_of(parts: &[&StoredPart], declared: Option<i64>) -> S3Result<u64> {
     }
 }
 
-/// Returns the entity tag of a multipart object.
-fn multipart_etag(parts: &[&StoredPart]) -> String {
-    let mut md5 = md5::Context::new();
-    for part in parts {
+/// Returns the entity tag of a multipart object from those of its parts.
+fn multipart_etag<'a>(parts: impl ExactSizeIterator<Item = &'a str>) -> String {
+    let (mut md5, count) = (md5::Context::new(), parts.len());
+    for etag in parts {
         // Harmless: the store writes the tags of parts in hex, and the result is only a label.
-        md5.consume(hex::decode(&part.etag).unwrap_or_else(|_| Vec::new()));
+        md5.consume(hex::decode(etag).unwrap_or_else(|_| Vec::new()));
     }
-    format!("{}-{}", hex::encode(md5.compute().0), parts.len())
+    format!("{}-{count}", hex::encode(md5.compute().0))
 }
 
 /// Returns the checksum of the parts' checksums.
@@ -254,9 +254,10 @@ fn plan(
         file: parts.first().map(|part| part.file.clone()),
         entry: ObjectEntry {
             size: size_of(&chosen, size)?,
-            etag: multipart_etag(&chosen),
+            etag: multipart_etag(chosen.iter().map(|part| part.etag.as_str())),
             sum,
             has_parts: true,
+            upload_id: Some(wanted.id.clone()),
             attributes: upload.attributes,
             customer: upload.customer,
             lock: upload.lock,
@@ -268,7 +269,40 @@ fn plan(
     Ok(CompletionPlan { new, files })
 }
 
-/// Replaces an upload with its object. Returns the version and the expiration of the object.
+/// The object that a completed upload has become.
+struct CompletedObject {
+    entry: ObjectEntry,
+    version_id: Option<String>,
+    expiration: Option<String>,
+}
+
+/// Returns the object of an upload that was already completed with the same parts, unless another
+/// one has replaced it. A client repeats its request if the response is lost, as in a failover.
+fn already_completed(
+    tx: &Transaction<'_>,
+    upload: &UploadRef,
+    etag: &str,
+) -> Result<Option<CompletedObject>, RequestError> {
+    let state = KeyState::read(tx, &upload.bucket, &upload.key)?;
+    let is_it = |version: &&Version| {
+        version.entry.upload_id.as_ref() == Some(&upload.id) && version.entry.etag == etag
+    };
+    let Some(version) = state.newest.as_ref().filter(is_it) else {
+        return Ok(None);
+    };
+    Ok(Some(CompletedObject {
+        entry: version.entry.clone(),
+        version_id: state.shown_id(&version.version),
+        expiration: lifecycle::expiration(
+            &state.bucket,
+            &upload.key,
+            &version.entry,
+            version.modified,
+        )?,
+    }))
+}
+
+/// Replaces an upload with its object.
 fn finish(
     store: &BucketStore,
     tx: &Transaction<'_>,
@@ -276,7 +310,7 @@ fn finish(
     upload: &UploadRef,
     condition: &WriteCondition,
     object: &CompletionPlan,
-) -> Result<(Option<String>, Option<String>), RequestError> {
+) -> Result<CompletedObject, RequestError> {
     let (UploadRef { bucket, key, id }, new) = (upload, &object.new);
     let state = KeyState::lock(tx, bucket, key)?;
     let (_, is_late) = upload.find(tx)?;
@@ -294,7 +328,11 @@ fn finish(
         return Err(s3_error!(InvalidPart, "{text}").into());
     }
     let expiration = lifecycle::expiration(&state.bucket, key, &new.entry, store.now())?;
-    Ok((state.add(store, tx, changes, new)?, expiration))
+    Ok(CompletedObject {
+        entry: new.entry.clone(),
+        version_id: state.add(store, tx, changes, new)?,
+        expiration,
+    })
 }
 
 pub(super) async fn complete(
@@ -318,22 +356,40 @@ pub(super) async fn complete(
         key: input.key.clone(),
         id: input.upload_id,
     };
-    let wanted = upload.clone();
-    // The plan takes no lock, because the checksum of many parts takes a while.
-    let planned = store.read(move |_, tx| plan(tx, &wanted, &listed, size, &declared));
-    let object = planned.await?;
-    let entry = &object.new.entry;
+    let etags = listed
+        .iter()
+        .map(|part| part.e_tag.as_ref().map_or("", |etag| etag.value()));
+    let (listed_etag, wanted, retried) = (multipart_etag(etags), upload.clone(), upload.clone());
+
+    let completed = async {
+        // The plan takes no lock, because the checksum of many parts takes a while.
+        let planned = store.read(move |_, tx| plan(tx, &wanted, &listed, size, &declared));
+        let object = planned.await?;
+        let finished = store.write(move |store, tx, changes| {
+            finish(store, tx, changes, &upload, &condition, &object)
+        });
+        finished.await
+    };
+    let completed: S3Result<CompletedObject> = completed.await;
+    let CompletedObject {
+        entry,
+        version_id,
+        expiration,
+    } = match completed {
+        Err(error) if *error.code() == S3ErrorCode::NoSuchUpload => {
+            let found = store.read(move |_, tx| already_completed(tx, &retried, &listed_etag));
+            found.await?.ok_or(error)?
+        }
+        completed => completed?,
+    };
+
     let sum = entry.sum.as_ref().map(Checksum::from).unwrap_or_default();
     let shown = EncryptionInfo::new(entry.customer.as_ref(), &entry.attributes);
-    let etag = entry.etag.clone();
-    let completed = store
-        .write(move |store, tx, changes| finish(store, tx, changes, &upload, &condition, &object));
-    let (version_id, expiration) = completed.await?;
     Ok(CompleteMultipartUploadOutput {
         location: Some(format!("/{}/{}", input.bucket, lists::encoded(&input.key))),
         bucket: Some(input.bucket),
         key: Some(input.key),
-        e_tag: Some(ETag::Strong(etag)),
+        e_tag: Some(ETag::Strong(entry.etag)),
         version_id,
         expiration,
         checksum_crc32: sum.checksum_crc32,

@@ -4,10 +4,12 @@ use std::io;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use http::header::{CACHE_CONTROL, ETAG};
+use http::{HeaderMap, HeaderValue};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use s3s::dto::*;
-use s3s::{Body, S3Response, S3Result, s3_error};
+use s3s::{Body, S3Error, S3Response, S3Result, s3_error};
 
 use super::customer_keys::{self, CustomerKey, EncryptionInfo, customer_key};
 use super::encryption::FileSecret;
@@ -43,13 +45,32 @@ impl ReadCondition {
             _ => {}
         }
         match (&self.if_none_match, &self.if_modified_since) {
-            (Some(condition), _) if matches(condition) => Err(s3_error!(NotModified)),
-            (None, Some(since)) if modified <= *since && since <= now => {
-                Err(s3_error!(NotModified))
-            }
+            (Some(condition), _) if matches(condition) => Err(not_modified(version)),
+            (None, Some(since)) if modified <= *since && since <= now => Err(not_modified(version)),
             _ => Ok(()),
         }
     }
+}
+
+/// Returns status 304 with the headers that a cache needs to refresh its copy (RFC 9110, section 15.4.5).
+fn not_modified(version: &Version) -> S3Error {
+    let etag = format!("\"{}\"", version.entry.etag);
+    let mut headers = HeaderMap::new();
+    for (name, text) in [
+        (ETAG, Some(&etag)),
+        (
+            CACHE_CONTROL,
+            version.entry.attributes.cache_control.as_ref(),
+        ),
+    ] {
+        // Harmless: an entity tag is hexadecimal, and the other value came from a header.
+        if let Some(Ok(value)) = text.map(|text| HeaderValue::from_str(text)) {
+            headers.insert(name, value);
+        }
+    }
+    let mut error = s3_error!(NotModified);
+    error.set_headers(headers);
+    error
 }
 
 /// The requested bytes of an object.

@@ -99,6 +99,9 @@ pub(super) struct ObjectEntry {
     /// Whether the content is in the files of its parts.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_parts: bool,
+    /// The id of the multipart upload that created the object, by which a retry is recognized.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) upload_id: Option<String>,
     /// The time until which the content of an archived object can be read, in seconds since 1970.
     pub(super) restored_until: Option<i64>,
     pub(super) attributes: Attributes,
