@@ -55,6 +55,8 @@ pub(crate) async fn create_deployment(
     Ok(deployment)
 }
 
+pub(crate) const NO_INTEGRATION: &str = "No integration defined for method";
+
 /// Checks that an API can be deployed.
 fn check(definition: &RestApiDefinition) -> Result<(), Error> {
     let mut methods = definition.methods().peekable();
@@ -62,7 +64,7 @@ fn check(definition: &RestApiDefinition) -> Result<(), Error> {
         return Err(bad_request("The REST API doesn't contain any methods"));
     }
     if methods.any(|(_, _, method)| !method.contains_key("methodIntegration")) {
-        Err(bad_request("No integration defined for method"))
+        Err(bad_request(NO_INTEGRATION))
     } else {
         crate::frontend::check_patterns(definition).map_err(bad_request)
     }

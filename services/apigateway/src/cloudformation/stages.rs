@@ -1,5 +1,7 @@
 //! The stages and deployments of REST APIs.
 
+use std::time::Duration;
+
 use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
     PREDECESSOR, PhysicalResource, ResourceJob, member, physical, text,
@@ -8,6 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::apis::SERVICE;
 use super::patches;
+use crate::deployments::NO_INTEGRATION;
 
 /// The members of a deployment's `StageDescription` that are properties of stages too.
 const OF_STAGES: [&str; 9] = [
@@ -77,7 +80,7 @@ pub(super) async fn create_deployment(
     let canary = input.remove("DeploymentCanarySettings");
     input.extend(canary.map(|canary| ("CanarySettings".to_owned(), canary)));
     input.remove("StageDescription");
-    let response = job.call(SERVICE, "CreateDeployment", input.into()).await?;
+    let response = deploy(job, input.into()).await?;
     let id = member(&response, "id");
     handle["DeploymentId"] = id.as_str().into();
     handle[PREDECESSOR] = previous.into();
@@ -85,6 +88,22 @@ pub(super) async fn create_deployment(
     job.record_partial(&deployment);
     describe_stage(job).await?;
     Ok(deployment)
+}
+
+/// Calls `CreateDeployment`. A method gets its integration in a second call, and templates often lack
+/// the `DependsOn` for one of their methods. So this waits briefly for such a method to be complete.
+async fn deploy(job: &ResourceJob<'_>, input: Value) -> Result<Map<String, Value>, CallError> {
+    const RETRIES_MAX: usize = 10;
+    const RETRY_PAUSE: Duration = Duration::from_millis(300);
+    for _ in 0..RETRIES_MAX {
+        match job.call(SERVICE, "CreateDeployment", input.clone()).await {
+            Err(failure) if failure.message == NO_INTEGRATION => {
+                job.cx.platform.wait(RETRY_PAUSE).await
+            }
+            result => return result,
+        }
+    }
+    job.call(SERVICE, "CreateDeployment", input).await
 }
 
 /// Applies the `StageDescription` of a deployment to its stage.
