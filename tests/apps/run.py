@@ -12,7 +12,7 @@ import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
-from support.harness import running
+from support.harness import hearth, running
 
 # The application, kind and status or error of the triggers that their own templates prevent from working.
 EXPECTED_FAILURES = {
@@ -42,6 +42,12 @@ if __name__ == "__main__":
         info, results, summary = cluster.info, cluster.data_dir / "results.jsonl", cluster.data_dir / "summary.txt"
         keys = {"AWS_ACCESS_KEY_ID": info["access_key_id"], "AWS_SECRET_ACCESS_KEY": info["secret_access_key"]}
         options = ["--endpoint", info["endpoint"], "--out", results, "--summary", summary]
+        # Some templates deny plain HTTP to their buckets and queues, also for the account's root user.
+        authority = cluster.data_dir / "ca.pem"
+        authority.write_text(hearth(cluster, "ca", "export").stdout)
+        keys["AWS_CA_BUNDLE"] = str(authority)
+        for service in ("s3", "sqs"):
+            options += ["--endpoint-for", f"{service}={info['endpoint'].replace('http:', 'https:')}"]
         options += arguments or ["--list", "public.txt"]
         subprocess.run([sys.executable, f"{folder}/run.py", *options], env=os.environ | keys, check=True)
         found = list(failures(map(json.loads, results.read_text().splitlines()), summary.read_text()))
