@@ -12,13 +12,13 @@ from support.principals import allow, create_role, policy
 from support.resources import create_table
 
 SERVICES = ROOT / "services"
+STORAGE = ("s3", "dynamodb", "dynamodbstreams", "kinesis")
 OPERATIONS = [
     (path.parent.name, operation)
     for path in sorted(SERVICES.glob("*/model.json"))
     for operation, shapes in json.loads(path.read_text())["operations"].items()
-    if set(shapes) - {"http"}
+    if set(shapes) - {"http"} and path.parent.name not in STORAGE
 ]
-STORAGE = ("s3", "dynamodb", "dynamodbstreams", "kinesis")
 OPERATIONS += [
     (service, name)
     for service in STORAGE

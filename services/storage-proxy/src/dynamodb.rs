@@ -473,11 +473,16 @@ fn statement<'a>(
         .ok_or_else(|| ApiError::validation("Statement wasn't well formed, can't be processed."))?;
     let target = table_or_index(scope, parsed.table, parsed.index)?;
     let mut needed = item_permission(call, &target, parsed.action, Some(parsed.attributes));
-    if parsed.action == "PartiQLSelect" {
-        let select = select(parsed.has_projection, parsed.index);
+    let (is_select, values) = (
+        parsed.action == "PartiQLSelect",
+        return_values(request, parsed.return_values),
+    );
+    if is_select {
+        // A failed `EXISTS(SELECT ...)` can return the whole item, whatever its projection is.
+        let select = select(parsed.has_projection && values == "NONE", parsed.index);
         needed.set("dynamodb:select", [select]);
-    } else {
-        let values = return_values(request, parsed.return_values);
+    }
+    if !is_select || values != "NONE" {
         needed.set("dynamodb:returnvalues", [values]);
     }
     Ok(TableAccess {

@@ -566,6 +566,20 @@ mod tests {
     }
 
     #[test]
+    fn a_failed_condition_that_returns_its_item_selects_all_attributes() {
+        let input = json!({"TransactStatements": [{
+            "Statement": "EXISTS(SELECT id FROM a WHERE id = 'alice' AND n = 1)",
+            "ReturnValuesOnConditionCheckFailure": "ALL_OLD",
+        }]});
+        for (key, expected) in [
+            ("dynamodb:select", "ALL_ATTRIBUTES"),
+            ("dynamodb:returnvalues", "ALL_OLD"),
+        ] {
+            assert_eq!(values("ExecuteTransaction", &input, key), expected);
+        }
+    }
+
+    #[test]
     fn a_query_has_the_keys_of_its_index() {
         let input = json!({
             "TableName": "a", "IndexName": "i",

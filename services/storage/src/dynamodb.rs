@@ -1,55 +1,41 @@
-//! DynamoDB: tables as rows of the store (ADR 72). A request is one transaction. It reads the items
-//! that it concerns, an `evaluator` executes it on them in memory, and its changes are stored.
+//! DynamoDB: tables as rows of the store (ADR 72). A request is one transaction. `hearth-dynamodb`
+//! decodes and evaluates it, and this module reads and writes its rows (ADR 77).
 //! - `items`, `pages`, `tables` and `streams` have the operations, and `background` the other work.
-//! - `conditions` finds the items of a request with `lexer`, and `keys` gives them their positions.
-//! - `catalog` has the definitions of tables, and `rows` reads and writes items and indexes.
-//! - `idempotency` keeps tokens with a `digest` of their request, and `copies` limits memory.
-//! - `arns` and `throughput` adapt documents.
+//! - `catalog` has the tables, `format` the stored form of their definitions, and `rows` their items.
+//! - `idempotency` keeps tokens with a `digest` of their request.
 
-mod arns;
 mod background;
 mod catalog;
-mod conditions;
-mod copies;
 mod digest;
-mod evaluator;
+mod format;
 mod idempotency;
 mod items;
-mod keys;
-mod lexer;
 mod pages;
 mod rows;
 mod streams;
 mod tables;
 #[cfg(test)]
 mod tests;
-mod throughput;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dynoxide::DynoxideError;
-use dynoxide::streams::{LOCAL_ACCOUNT, LOCAL_REGION};
-use hearth_node::clock::SharedClock;
+use hearth_dynamodb::tables::ArnScope;
+use hearth_dynamodb::{DataRequest, RequestError, decode, decode_unmodeled};
 use hearth_node::slots::Slots;
 use hearth_node::{NodeEnv, blocking};
 use http::StatusCode;
-use serde::Deserialize;
-use serde_json::Value;
 use tokio::sync::Notify;
 use tracing::error;
 
-use self::arns::{ArnScope, rewrite_arns};
 pub(crate) use self::catalog::TABLES;
 use self::catalog::Table;
-use self::evaluator::Evaluators;
 use crate::Options;
 use crate::json::{Backend, JsonFrontend, JsonResponse, Owner, RequestFailure, store_failure};
-use crate::limits::{self, LimitError};
 use crate::store::{Store, StoreError, Transaction, internal};
 
-/// A larger request is parsed on a blocking thread. Its tree can be a hundred times as large, so only
-/// [`LARGE_REQUESTS`] of them are in memory at a time.
+/// A larger request is parsed on a blocking thread. Its parsed form can be twenty times as large, so
+/// only [`LARGE_REQUESTS`] of them are in memory at a time.
 const SMALL_REQUEST_MAX_BYTES: usize = 16 << 10;
 const LARGE_REQUESTS: usize = 12;
 /// The response to operations that do not exist here.
@@ -63,15 +49,9 @@ const UNKNOWN_OPERATION: &str = concat!(
 #[derive(Debug, thiserror::Error)]
 enum DynamoError {
     #[error(transparent)]
-    Request(Box<DynoxideError>),
+    Request(#[from] RequestError),
     #[error(transparent)]
     Store(#[from] StoreError),
-}
-
-impl From<DynoxideError> for DynamoError {
-    fn from(error: DynoxideError) -> Self {
-        Self::Request(Box::new(error))
-    }
 }
 
 impl From<serde_json::Error> for DynamoError {
@@ -83,7 +63,7 @@ impl From<serde_json::Error> for DynamoError {
 type Result<T, E = DynamoError> = std::result::Result<T, E>;
 
 fn invalid(text: impl ToString) -> DynamoError {
-    DynoxideError::ValidationException(text.to_string()).into()
+    RequestError::Validation(text.to_string()).into()
 }
 
 /// Returns the error for a write that does not fit. SDKs would retry a `LimitExceededException`, which
@@ -95,53 +75,40 @@ fn no_space(error: crate::space::SpaceError) -> DynamoError {
 /// The DynamoDB backend.
 pub(crate) struct Tables {
     store: Store,
-    evaluators: Evaluators,
     large_requests: Slots,
     /// Notified when an index must be built, or rows must be deleted.
     has_changes: Notify,
-    clock: SharedClock,
-    /// The region and account in the ARNs that clients see. The next field has the evaluator's.
-    ours: ArnScope,
-    theirs: ArnScope,
+    scope: ArnScope,
+    node_env: NodeEnv,
 }
 
 /// Returns the service for the tables of a store.
 pub(crate) fn open(options: &Options, store: Store, node_env: &NodeEnv) -> JsonFrontend<Tables> {
-    let tables = Tables::new(
-        store,
-        ArnScope::new(&options.region, &options.account),
-        node_env,
-    );
+    let scope = ArnScope {
+        region: options.region.clone(),
+        account: options.account.clone(),
+    };
     let (id, secret) = (&options.access_key_id, &options.secret_access_key);
-    JsonFrontend::new(tables, id.clone(), secret.clone(), node_env)
+    JsonFrontend::new(
+        Tables::new(store, scope, node_env),
+        id.clone(),
+        secret.clone(),
+        node_env,
+    )
 }
 
-/// A request that is within the limits. It has the evaluator's ARNs.
+/// The parts of a request that are the same for all operations.
 struct Request {
     tables: Arc<Tables>,
     owner: Owner,
-    operation: String,
-    text: String,
-    input: Value,
     /// The time of its arrival, in milliseconds since 1970.
     now_ms: u64,
 }
 
 impl Request {
-    fn new(tables: Arc<Tables>, owner: Owner, operation: String, body: &[u8]) -> Result<Self> {
-        limits::check_request(body).map_err(|error| match error {
-            LimitError::Document(text) => DynoxideError::SerializationException(text).into(),
-            LimitError::Expression(_) | LimitError::Memory => invalid(error),
-        })?;
-        let text = rewrite_arns(&String::from_utf8_lossy(body), &tables.ours, &tables.theirs);
-        Ok(Self {
-            input: items::parse_input(&operation, &text)?,
-            now_ms: tables.clock.unix_ms(),
-            tables,
-            owner,
-            operation,
-            text,
-        })
+    /// Returns the name in a `TableName`, which may be an ARN.
+    fn table_name<'a>(&self, text: &'a str) -> Result<&'a str> {
+        Ok(self.tables.scope.table_name(text)?)
     }
 
     /// Finds a table that the request names. Operations get their tables only here, so that none
@@ -149,7 +116,7 @@ impl Request {
     fn find_table(&self, tx: &Transaction<'_>, name: &str) -> Result<Option<Table>> {
         match Table::find(tx, name)? {
             Some(table) if !self.owner.may_use(&table.owner) => {
-                Err(DynoxideError::AccessDeniedException(Owner::DENIED.to_owned()).into())
+                Err(RequestError::AccessDenied(Owner::DENIED.to_owned()).into())
             }
             table => Ok(table),
         }
@@ -164,7 +131,8 @@ impl Request {
     }
 }
 
-type Handler = fn(&Request, &Transaction<'_>) -> Result<String>;
+/// An operation with its decoded input. It runs again if the connection to the database is lost.
+type Handler = Box<dyn Fn(&Request, &Transaction<'_>) -> Result<String> + Send>;
 
 /// An operation's use of the store.
 enum Operation {
@@ -172,60 +140,67 @@ enum Operation {
     Write(Handler),
     /// A write after which there may be background work.
     Change(Handler),
-    GetRecords,
+    GetRecords(streams::GetRecordsInput),
+}
+
+fn handler<I: Send + 'static>(
+    input: I,
+    run: fn(&Request, &Transaction<'_>, &I) -> Result<String>,
+) -> Handler {
+    Box::new(move |request, tx| run(request, tx, &input))
 }
 
 impl Operation {
-    fn of(request: &Request) -> Option<Self> {
-        let name = request.operation.as_str();
-        Some(match name {
-            "Query" | "Scan" => Self::Read(pages::query),
-            "ExecuteStatement" if items::is_read(name, &request.input) => Self::Read(pages::select),
-            "BatchExecuteStatement"
-            | "BatchGetItem"
-            | "BatchWriteItem"
-            | "DeleteItem"
-            | "ExecuteStatement"
-            | "ExecuteTransaction"
-            | "GetItem"
-            | "PutItem"
-            | "TransactGetItems"
-            | "TransactWriteItems"
-            | "UpdateItem" => {
-                if items::is_read(name, &request.input) {
-                    Self::Read(|request, tx| items::execute(request, tx, false))
-                } else {
-                    Self::Write(|request, tx| items::execute(request, tx, true))
+    /// Decodes a request. Returns `None` if there is no such operation.
+    fn parse(name: &str, body: &[u8]) -> Result<Option<Self>> {
+        Ok(Some(match name {
+            "CreateTable" => Self::Change(handler(decode(body)?, tables::create)),
+            "DeleteTable" => Self::Change(handler(decode(body)?, tables::delete)),
+            "TagResource" => Self::Write(handler(decode(body)?, tables::tag)),
+            "UntagResource" => Self::Write(handler(decode(body)?, tables::untag)),
+            "UpdateTable" => Self::Change(handler(decode(body)?, tables::update)),
+            "UpdateTimeToLive" => Self::Change(handler(decode(body)?, tables::update_time_to_live)),
+            "DescribeContributorInsights" => {
+                Self::Read(handler(decode(body)?, tables::contributor_insights))
+            }
+            "DescribeKinesisStreamingDestination" => {
+                Self::Read(handler(decode(body)?, tables::kinesis_destinations))
+            }
+            "DescribeTable" => Self::Read(handler(decode(body)?, tables::describe)),
+            "DescribeTimeToLive" => Self::Read(handler(decode(body)?, tables::time_to_live)),
+            "ListTables" => Self::Read(handler(decode(body)?, tables::list)),
+            "ListTagsOfResource" => Self::Read(handler(decode(body)?, tables::list_tags)),
+            "DescribeStream" => Self::Read(handler(decode_unmodeled(body)?, streams::describe)),
+            "GetShardIterator" => Self::Read(handler(decode_unmodeled(body)?, streams::iterator)),
+            "ListStreams" => Self::Read(handler(decode_unmodeled(body)?, streams::list)),
+            "GetRecords" => Self::GetRecords(decode_unmodeled(body)?),
+            _ => match DataRequest::parse(name, body)? {
+                None => return Ok(None),
+                Some(DataRequest::Search(search)) => Self::Read(handler(*search, pages::read)),
+                Some(DataRequest::Items(input)) => {
+                    let access = if input.is_read() {
+                        Self::Read
+                    } else {
+                        Self::Write
+                    };
+                    let token = idempotency::Token::new(&input, body)?;
+                    access(Box::new(move |request, tx| {
+                        items::execute(request, tx, &input, token.as_ref())
+                    }))
                 }
-            }
-            "CreateTable" | "DeleteTable" | "TagResource" | "UntagResource" | "UpdateTable"
-            | "UpdateTimeToLive" => Self::Change(tables::change),
-            "DescribeTable" | "DescribeTimeToLive" | "ListTagsOfResource" => {
-                Self::Read(tables::describe)
-            }
-            "DescribeContributorInsights" | "DescribeKinesisStreamingDestination" => {
-                Self::Read(tables::disabled_feature)
-            }
-            "ListTables" => Self::Read(tables::list),
-            "DescribeStream" => Self::Read(streams::describe),
-            "GetShardIterator" => Self::Read(streams::iterator),
-            "ListStreams" => Self::Read(streams::list),
-            "GetRecords" => Self::GetRecords,
-            _ => return None,
-        })
+            },
+        }))
     }
 }
 
 impl Tables {
-    fn new(store: Store, ours: ArnScope, node_env: &NodeEnv) -> Self {
+    fn new(store: Store, scope: ArnScope, node_env: &NodeEnv) -> Self {
         Self {
             store,
-            evaluators: Evaluators::default(),
             large_requests: Slots::new(LARGE_REQUESTS),
             has_changes: Notify::new(),
-            clock: node_env.clock.clone(),
-            ours,
-            theirs: ArnScope::new(LOCAL_REGION, LOCAL_ACCOUNT),
+            scope,
+            node_env: node_env.clone(),
         }
     }
 
@@ -233,50 +208,44 @@ impl Tables {
     async fn execute(
         self: &Arc<Self>,
         owner: &Owner,
-        operation: &str,
+        name: &str,
         body: Bytes,
     ) -> Result<Option<String>> {
-        let is_small = body.len() <= SMALL_REQUEST_MAX_BYTES;
-        let (tables, own, operation) = (Arc::clone(self), owner.clone(), operation.to_owned());
-        let owner = owner.account();
-        let read = move || -> Result<_> {
-            let request = Request::new(tables, own, operation, &body)?;
-            Ok((Operation::of(&request), Arc::new(request)))
-        };
-        let (_slot, (operation, request)) = if is_small {
-            (None, read()?)
+        let account = owner.account();
+        let (_slot, operation) = if body.len() <= SMALL_REQUEST_MAX_BYTES {
+            (None, Operation::parse(name, &body)?)
         } else {
-            let slot = self.large_requests.acquire(owner).await;
-            (Some(slot), blocking::run(read).await.map_err(internal)??)
+            let (slot, name) = (self.large_requests.acquire(account).await, name.to_owned());
+            let parsed = blocking::run(move || Operation::parse(&name, &body));
+            (Some(slot), parsed.await.map_err(internal)??)
         };
-        let response = match operation {
+        let request = Request {
+            tables: Arc::clone(self),
+            owner: owner.clone(),
+            now_ms: self.node_env.clock.unix_ms(),
+        };
+
+        let store = &self.store;
+        Ok(Some(match operation {
             None => return Ok(None),
-            Some(Operation::Read(handler)) => {
-                self.store
-                    .read(owner, move |tx| handler(&request, tx))
-                    .await?
+            Some(Operation::Read(run)) => store.read(account, move |tx| run(&request, tx)).await?,
+            Some(Operation::Write(run)) => {
+                store.write(account, move |tx| run(&request, tx)).await?
             }
-            Some(Operation::Write(handler)) => {
-                self.store
-                    .write(owner, move |tx| handler(&request, tx))
-                    .await?
-            }
-            Some(Operation::Change(handler)) => {
-                let response = self
-                    .store
-                    .write(owner, move |tx| handler(&request, tx))
-                    .await?;
+            Some(Operation::Change(run)) => {
+                let response = store.write(account, move |tx| run(&request, tx)).await?;
                 self.has_changes.notify_one();
                 response
             }
-            Some(Operation::GetRecords) => streams::records(request).await?,
-        };
-        Ok(Some(rewrite_arns(&response, &self.theirs, &self.ours)))
+            Some(Operation::GetRecords(input)) => {
+                streams::records(Arc::new(request), input).await?
+            }
+        }))
     }
 }
 
-fn error_response(error: &DynoxideError) -> JsonResponse {
-    let status = StatusCode::from_u16(error.status_code());
+fn error_response(error: &RequestError) -> JsonResponse {
+    let status = StatusCode::from_u16(error.status());
     (
         status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
         error.to_json(),
@@ -294,11 +263,10 @@ impl Backend for Tables {
             Ok(None) => (StatusCode::BAD_REQUEST, UNKNOWN_OPERATION.to_owned()),
             Err(DynamoError::Store(error)) => store_failure(&error),
             Err(DynamoError::Request(error)) => {
-                if error.status_code() >= 500 {
+                if error.status() >= 500 {
                     error!(%error, operation, "a request to DynamoDB failed");
                 }
-                let (status, text) = error_response(&error);
-                (status, text.replace(&self.theirs.part, &self.ours.part))
+                error_response(&error)
             }
         }
     }
@@ -313,43 +281,13 @@ impl Backend for Tables {
 
     fn problem(problem: RequestFailure, text: String) -> JsonResponse {
         error_response(&match problem {
-            RequestFailure::Denied => DynoxideError::AccessDeniedException(text),
-            RequestFailure::Unreadable => DynoxideError::SerializationException(text),
-            RequestFailure::Internal => DynoxideError::InternalServerError(text),
+            RequestFailure::Denied => RequestError::AccessDenied(text),
+            RequestFailure::Unreadable => RequestError::Serialization(text),
+            RequestFailure::Internal => RequestError::Internal(text),
         })
     }
 
     async fn maintain(self: Arc<Self>) {
         self.work().await;
-    }
-}
-
-/// Reads a request that is within the limits.
-fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T> {
-    serde_json::from_str(text).map_err(|error| unreadable(&error.to_string()).into())
-}
-
-/// Converts the message of a deserialization error to the error for the client. serde's errors have
-/// only a text, at whose start dynoxide may put a kind. A test provokes each text that is matched.
-fn unreadable(text: &str) -> DynoxideError {
-    let text = text.split(" at line ").next().unwrap_or_default();
-    let is_invalid = |text: &str| {
-        let parts = [
-            "missing field",
-            "unknown variant",
-            "invalid type: null",
-            "AttributeValue",
-        ];
-        parts.iter().any(|part| text.contains(part))
-    };
-    match text.split_once(':') {
-        Some((kind, text)) if kind.starts_with("VALIDATION") => {
-            DynoxideError::ValidationException(text.to_owned())
-        }
-        Some((kind, text)) if kind.starts_with("SERIALIZATION") => {
-            DynoxideError::SerializationException(text.to_owned())
-        }
-        _ if is_invalid(text) => DynoxideError::ValidationException(text.to_owned()),
-        _ => DynoxideError::SerializationException(text.to_owned()),
     }
 }

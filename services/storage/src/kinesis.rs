@@ -404,7 +404,7 @@ async fn parse(body: Bytes) -> Result<Map<String, Value>, KinesisError> {
     let work = move || -> Result<Map<String, Value>, KinesisError> {
         let unreadable = |text: String| KinesisError::Rejected("SerializationException", text);
         crate::limits::check_kinesis_request(&body).map_err(|e| unreadable(e.to_string()))?;
-        serde_json::from_slice(&body).map_err(|e| unreadable(e.to_string()))
+        hearth_bounded::json::from_slice(&body).map_err(|e| unreadable(e.to_string()))
     };
     if is_small {
         return work();

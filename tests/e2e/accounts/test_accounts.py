@@ -260,9 +260,11 @@ def test_a_name_in_another_case_reaches_no_other_table(cluster, red):
     create_table(red, "CASED")
     dynamodb.put_item(TableName="CASED", Item={"id": {"S": "a"}})
     assert [dynamodb.scan(TableName=name)["Count"] for name in ("cased", "CASED")] == [0, 1]
-    for name in ("_tables", "SQLITE_master"):
-        assert error_of(create_table, owner=cluster, name=name)[0] == "ValidationException"
-        assert error_of(cluster.client(service="dynamodb").delete_table, TableName=name)[0] == "ValidationException"
+    # The names of the store's own tables are ordinary names.
+    for name in ("dynamodb_items", "SQLITE_master"):
+        create_table(cluster, name)
+        cluster.client(service="dynamodb").delete_table(TableName=name)
+    assert dynamodb.scan(TableName="CASED")["Count"] == 1
 
 
 @pytest.mark.parametrize("is_same_account", [False, True])

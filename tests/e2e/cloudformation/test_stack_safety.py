@@ -519,7 +519,7 @@ def test_a_property_for_another_kind_of_resource_is_rolled_back(stack, template,
 def test_a_new_table_needs_valid_tags(stack):
     table = resource("DynamoDB::Table", **TABLE, Tags=[{"Key": "k" * 129, "Value": "v"}])
     stack.expect(of(T=table), "ROLLBACK_COMPLETE")
-    assert "Tag key must be" in stack.failures()[0]
+    assert "length less than or equal to 128" in stack.failures()[0]
 
 
 def test_an_imported_api_loses_the_settings_that_its_template_removes(api, stack):

@@ -274,15 +274,15 @@ def deletions(length):
 
 TOO_LARGE = "Item size"
 STORAGE_REQUESTS = {
-    "item_values": (lambda: dynamodb("PutItem", Item={**KEY, "a": numbers(120_000)}), 400, TOO_LARGE),
+    "item_values": (lambda: dynamodb("PutItem", Item={**KEY, "a": numbers(120_000)}), 200, ""),
     "transaction_values": (
         lambda: dynamodb(
             "TransactWriteItems",
             ClientRequestToken="t",
             TransactItems=[{"Put": {"TableName": STORED, "Item": {**KEY, "a": numbers(120_000)}}}],
         ),
-        400,
-        TOO_LARGE,
+        200,
+        "",
     ),
     "transaction_attributes": (
         lambda: dynamodb(
@@ -293,11 +293,6 @@ STORAGE_REQUESTS = {
         ),
         400,
         TOO_LARGE,
-    ),
-    "item_within_limit": (
-        lambda: dynamodb("PutItem", Item={**KEY, "a": numbers(12_000), "b": {"S": "us-east-1"}}),
-        200,
-        "",
     ),
     "item_attributes": (
         lambda: dynamodb("PutItem", Item={**KEY, **{f"{n}": {"N": "1"} for n in range(80_000)}}),
@@ -310,9 +305,35 @@ STORAGE_REQUESTS = {
         TOO_LARGE,
     ),
     "item_text": (lambda: dynamodb("PutItem", Item={**KEY, "a": {"S": "a" * 9 * MB}}), 400, TOO_LARGE),
-    "nested_values": (lambda: dynamodb("PutItem", Item={**KEY, "a": nested(numbers(5_000))}), 400, TOO_LARGE),
+    "nested_values": (lambda: dynamodb("PutItem", Item={**KEY, "a": nested(numbers(5_000))}), 200, ""),
     "nested_text": (lambda: dynamodb("PutItem", Item={**KEY, "a": nested({"S": "a" * 2 * MB})}), 400, TOO_LARGE),
-    "conditions": (lambda: dynamodb("Query", QueryFilter={f"{n}": {"a": 0} for n in range(100_000)}), 400, TOO_LARGE),
+    "conditions": (lambda: dynamodb("Query", QueryFilter={f"{n}": {"a": 0} for n in range(100_000)}), 400, TOO_MANY),
+    "alternatives": (
+        lambda: dynamodb(
+            "ExecuteStatement",
+            Statement=f"SELECT id FROM {STORED} WHERE " + " AND ".join(["(id=? OR id=?)"] * 40),
+            Parameters=[{"S": "a" * 2_000}] * 80,
+        ),
+        400,
+        "Too many",
+    ),
+    "repeated_value": (
+        lambda: dynamodb(
+            "Query",
+            KeyConditionExpression=" AND ".join(["(id=:a OR id=:a)"] * 8 + ["id=:b"] * 40),
+            ExpressionAttributeValues={":a": {"S": "a"}, ":b": {"S": "b" * 100_000}},
+        ),
+        400,
+        "Invalid operator",
+    ),
+    "index_names": (
+        lambda: dynamodb(
+            "UpdateTable",
+            GlobalSecondaryIndexUpdates=[{"Update": {"IndexName": f"{n:a<255}"}} for n in range(1_000)],
+        ),
+        400,
+        "ResourceNotFound",
+    ),
     "copies": (
         lambda: dynamodb(
             "UpdateItem",

@@ -125,10 +125,11 @@ def test_an_update_cannot_multiply_an_item(cluster):
     update = {"TableName": "copier", "Key": KEY, "UpdateExpression": copies}
     for code, message in [
         error(data.dynamodb.update_item, **update),
-        error(data.dynamodb.transact_write_items, TransactItems=[{"Update": update}]),
         error(data.dynamodb.execute_statement, Statement=appends),
     ]:
         assert code == "ValidationException" and "maximum allowed size" in message
+    code, message = error(data.dynamodb.transact_write_items, TransactItems=[{"Update": update}])
+    assert code == "TransactionCanceledException" and "[ValidationError]" in message
     data.dynamodb.update_item(**{**update, "UpdateExpression": "SET c=b, d=b, e=b"})
 
 

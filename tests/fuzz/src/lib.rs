@@ -28,8 +28,6 @@ mod foreach;
 mod functions;
 #[path = "../../../services/logs/src/insights/mod.rs"]
 mod insights;
-#[path = "../../../services/storage/src/limits/mod.rs"]
-mod limits;
 #[path = "../../../services/cloudwatch/src/math.rs"]
 mod math;
 #[path = "../../../services/storage-proxy/src/partiql.rs"]

@@ -14,7 +14,7 @@ use hearth_kit::schedule::{Schedule, Utc};
 use serde_json::{Map, Value, json};
 
 use crate::functions::{OutputBudget, ResolveContext, ResolveError};
-use crate::{calculate, document, expression, foreach, functions, limits, math, partiql, states};
+use crate::{calculate, document, expression, foreach, functions, math, partiql, states};
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
@@ -26,22 +26,6 @@ static MODELS: [LazyLock<Model>; 5] = [
     LazyLock::new(|| Model::read(include_str!("../../../services/cloudwatch/model.json"))),
     LazyLock::new(|| Model::read(include_str!("../../../services/ec2/model.json"))),
 ];
-
-/// The embedded DynamoDB with the table `ttt`, which has one item.
-static DATABASE: LazyLock<dynoxide::Database> = LazyLock::new(|| {
-    let database = dynoxide::Database::memory().expect("a database in memory opens");
-    let table = json!({
-        "TableName": "ttt", "BillingMode": "PAY_PER_REQUEST",
-        "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
-        "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
-    });
-    let table = serde_json::from_value(table).expect("the request is valid");
-    database.create_table(table).expect("the table is new");
-    let item = json!({"TableName": "ttt", "Item": {"id": {"S": "a"}, "n": {"N": "1"}}});
-    let item = serde_json::from_value(item).expect("the request is valid");
-    database.put_item(item).expect("the table exists");
-    database
-});
 
 /// Splits an input at NUL bytes. Missing fields are empty, and the last one has the rest.
 fn raw_fields<const N: usize>(input: &[u8]) -> [&[u8]; N] {
@@ -290,28 +274,68 @@ pub(crate) fn metric_math(input: &[u8]) {
 
 /// Fuzzes DynamoDB expressions and PartiQL. The input's fields are an expression or a statement,
 /// and the JSON of its request. The text goes to both of its parsers: the gateway's, which derives
-/// the required permissions, and, if it is within the limits, the embedded server's.
+/// the required permissions, and the embedded server's, which evaluates it on an item.
 pub(crate) fn dynamodb(input: &[u8]) {
-    let [text, request] = fields(input);
-    let _ = limits::check_request(request.as_bytes());
-    let request = document::Json::parse(request.as_bytes()).unwrap_or(document::Json::Null);
+    let [text, body] = fields(input);
+    let request = document::Json::parse(body.as_bytes()).unwrap_or(document::Json::Null);
     if let Some(tokens) = expression::of_expression(&text, &request) {
         expression::leading_keys(&tokens, "id");
     }
     partiql::parse(&text, request.get("Parameters").elements());
-    let values = json!({":v": {"S": "a"}});
-    if limits::check_expression("FilterExpression", &text).is_ok() {
-        let scan = json!({"TableName": "ttt", "FilterExpression": text, "ExpressionAttributeValues": values});
-        let _ = serde_json::from_value(scan).map(|scan| DATABASE.scan(scan));
-        let update = json!({
-            "TableName": "ttt", "Key": {"id": {"S": "a"}}, "UpdateExpression": text,
-            "ExpressionAttributeValues": values, "ConditionExpression": "attribute_not_exists(id)",
-        });
-        let _ = serde_json::from_value(update).map(|update| DATABASE.update_item(update));
+
+    let with = |member: &str| {
+        let (key, values) = (json!({"id": {"S": "a"}}), json!({":v": {"S": "a"}}));
+        json!({"TableName": "ttt", "Key": key, member: text, "ExpressionAttributeValues": values})
+            .to_string()
+    };
+    for (operation, body) in [
+        ("ExecuteStatement", with("Statement")),
+        ("GetItem", with("ProjectionExpression")),
+        ("Query", with("KeyConditionExpression")),
+        ("Scan", with("FilterExpression")),
+        ("UpdateItem", with("UpdateExpression")),
+        ("Query", body.clone()),
+        ("TransactWriteItems", body.clone()),
+        ("UpdateItem", body),
+    ] {
+        drop(evaluate_dynamodb(operation, &body));
     }
-    if limits::check_statement(&text).is_ok() {
-        let statement = serde_json::from_value(json!({"Statement": text}));
-        let _ = statement.map(|statement| DATABASE.execute_statement(statement));
+}
+
+/// Evaluates a request as if each table had the key `id`, and each key the same item.
+fn evaluate_dynamodb(operation: &str, body: &str) -> Result<(), hearth_dynamodb::RequestError> {
+    use hearth_dynamodb::keys::{KeyAttribute, KeySchema};
+    use hearth_dynamodb::{
+        DataRequest, Execution, ResultPage, ScalarType, StoredItem, TableSchema,
+    };
+
+    let (name, kind) = ("id".to_owned(), ScalarType::String);
+    let keys = &KeySchema {
+        partition: vec![KeyAttribute { name, kind }],
+        sort: Vec::new(),
+    };
+    let table = TableSchema {
+        name: "ttt",
+        keys,
+        indexes: &[],
+    };
+    let json = r#"{"id":{"S":"a"},"n":{"N":"1"},"l":{"L":[{"M":{"s":{"SS":["a"]}}}]}}"#;
+    let item = StoredItem::new(json.len(), json.to_owned());
+    match DataRequest::parse(operation, body.as_bytes())? {
+        Some(DataRequest::Items(request)) => {
+            let (mut execution, steps) = Execution::start(&request, |_| Some(table))?;
+            for step in &steps {
+                execution.apply(step, Some(&item), item.size)?;
+            }
+            execution.finish().map(drop)
+        }
+        Some(DataRequest::Search(search)) => {
+            let plan = search.plan(table)?;
+            let mut page = ResultPage::new(&search, &plan);
+            page.add(Vec::new(), item, None)?;
+            page.finish().map(drop)
+        }
+        None => Ok(()),
     }
 }
 

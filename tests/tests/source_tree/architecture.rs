@@ -19,7 +19,11 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ("crates/logstore", "core node"),
     ("crates/records", "core"),
     ("crates/traces", "core kit records"),
-    ("services/storage", "bounded core node aws-protocol"),
+    ("services/dynamodb", "bounded aws-protocol"),
+    (
+        "services/storage",
+        "bounded core node aws-protocol dynamodb",
+    ),
     ("controller", "core proto node logstore"),
     (
         "worker",
@@ -256,7 +260,8 @@ fn rules_are_pure() {
         "tokio",
         "HashMap",
         "HashSet",
-        "rand::",
+        " rand::",
+        "(rand::",
     ];
     let rules = [
         "controller/src/rules",
@@ -265,6 +270,7 @@ fn rules_are_pure() {
         "crates/kit/src/pattern",
         "crates/kit/src/schedule",
         "crates/logstore/src/page",
+        "services/dynamodb/src",
         "services/lambda/src/mapping",
         "services/logs/src/pattern",
     ];

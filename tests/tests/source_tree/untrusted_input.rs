@@ -30,7 +30,12 @@ const UNBOUNDED: [&str; 9] = [
 const UNALLOCATED: [&str; 2] = ["IgnoredAny>", "RawValue>"];
 
 /// The files that may call the libraries, each with the reason.
-const EXEMPT: [(&str, &str); 20] = [
+const EXEMPT: [(&str, &str); 22] = [
+    (
+        "services/dynamodb/src/decode.rs",
+        "a parser with its own limits",
+    ),
+    ("services/dynamodb/src/value.rs", "a stored item"),
     ("crates/aws-protocol/src/model/read.rs", "AWS's models"),
     (
         "crates/aws-protocol/src/pattern.rs",

@@ -22,6 +22,15 @@ const OPTIONAL: [(&str, &str); 5] = [
     ("SQS", "SendMessageBatchRequestEntry"),
 ];
 
+/// The structure that its service defines by hand, together with `Item` for a map of them. Only one
+/// of its members is set, and requests have many thousands.
+const ATTRIBUTE_VALUE: &str = "AttributeValue";
+
+/// Whether a shape is DynamoDB's [`ATTRIBUTE_VALUE`].
+fn is_attribute_value(model: &ModelFile, name: &str) -> bool {
+    model.metadata.service_id == "DynamoDB" && name == ATTRIBUTE_VALUE
+}
+
 /// Returns the types of the structures that are named in `identifiers`, and of their parts.
 pub(crate) fn emit(model: &ModelFile, identifiers: &BTreeSet<String>) -> anyhow::Result<String> {
     let named = model
@@ -32,6 +41,9 @@ pub(crate) fn emit(model: &ModelFile, identifiers: &BTreeSet<String>) -> anyhow:
     let mut body = structures(model, &used)?;
     if has_output(&body) {
         body = body.replace("impl Output for", "impl model::Output for");
+    }
+    if used.iter().any(|name| is_attribute_value(model, name)) {
+        return Ok(imports(&body) + "use crate::{AttributeValue, Item};\n\n" + &body);
     }
     Ok(imports(&body) + &body)
 }
@@ -98,7 +110,7 @@ fn structures(model: &ModelFile, used: &BTreeSet<String>) -> anyhow::Result<Stri
     let outputs = reachable(model, |root| root == ShapeDirection::Output);
     let mut out = String::new();
     for (name, shape) in &model.shapes {
-        if !is_type(shape) || !used.contains(name) {
+        if !is_type(shape) || !used.contains(name) || is_attribute_value(model, name) {
             continue;
         }
         let wire = WireUsage {
@@ -319,6 +331,7 @@ fn rust_type(model: &ModelFile, name: &str) -> anyhow::Result<String> {
     Ok(match shape.kind.as_str() {
         "structure" => name.to_owned(),
         "list" => format!("Vec<{}>", element(&shape.member)?),
+        "map" if is_attribute_value(model, &element(&shape.value)?) => "Item".to_owned(),
         "map" => format!("BTreeMap<String, {}>", element(&shape.value)?),
         "string" => "String".to_owned(),
         "integer" => "i32".to_owned(),

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynoxide::AttributeValue;
+use hearth_dynamodb::StoredItem;
+use hearth_dynamodb::keys::Range;
 use tracing::warn;
 
 use super::catalog::{Table, lock_name};
 use super::items::item_lock;
-use super::keys::{Comparison, Operator, Range};
-use super::rows::{self, PageLimits, StoredItem, Writer};
+use super::rows::{self, OldItem, PageLimits, Writer};
 use super::streams::{self, Origin};
 use super::{Result, Tables, idempotency, no_space};
 use crate::space::Space;
@@ -56,8 +56,9 @@ pub(super) fn build(
         let (items, is_cut) = rows::page(tx, table.id, &range, true, limits)?;
         let built_until = items.last().filter(|_| is_cut).map(|row| row.0.clone());
         let mut writer = Writer::new(tx, table);
-        for (position, _, json) in items {
-            writer.update_index(&index, &position, [None, Some(&StoredItem::parse(json)?)])?;
+        for (position, size, json) in items {
+            let item = StoredItem::new(size, json);
+            writer.update_index(&index, &position, None, Some(item.attributes()?))?;
         }
         if writer.written_bytes > 0 {
             // The quota was checked for the whole index when it was requested.
@@ -98,7 +99,7 @@ fn collect_garbage(tx: &Transaction<'_>) -> Result<bool, StoreError> {
 }
 
 /// Deletes some expired items of a table. Returns whether there may be more.
-fn expire_items(tx: &Transaction<'_>, name: &str, unix_ms: u64) -> Result<bool, StoreError> {
+fn expire_items(tx: &Transaction<'_>, name: &str, unix_ms: u64) -> Result<bool> {
     tx.lock([Lock::shared(lock_name(name))]);
     let table = Table::find(tx, name)?;
     let Some((table, index)) = table
@@ -108,19 +109,7 @@ fn expire_items(tx: &Transaction<'_>, name: &str, unix_ms: u64) -> Result<bool, 
         return Ok(false);
     };
     let (keys, now_s) = (&index.definition.keys, unix_ms / 1_000);
-    let bounds = [
-        (
-            Operator::GreaterOrEqual,
-            now_s.saturating_sub(IGNORED_AFTER_S),
-        ),
-        (Operator::LessOrEqual, now_s),
-    ];
-    let bounds = bounds.map(|(operator, seconds)| Comparison {
-        attribute: keys.attributes().map(|one| one.name.as_str()).collect(),
-        operator,
-        value: AttributeValue::N(seconds.to_string()),
-    });
-    let Some((_, expired)) = keys.range(&bounds) else {
+    let Some(expired) = keys.range_between(now_s.saturating_sub(IGNORED_AFTER_S), now_s) else {
         return Ok(false);
     };
     let limits = PageLimits {
@@ -129,27 +118,22 @@ fn expire_items(tx: &Transaction<'_>, name: &str, unix_ms: u64) -> Result<bool, 
     };
     let (entries, is_cut) = rows::page(tx, index.id, &expired, true, limits)?;
     let mut positions = Vec::new();
-    for (.., json) in entries {
+    for (_, size, json) in entries {
         positions.extend(
             table
                 .keys
-                .key_of(&serde_json::from_str(&json)?)
-                .map(|key| key.position),
+                .position(StoredItem::new(size, json).attributes()?),
         );
     }
     tx.lock(positions.iter().map(|position| item_lock(table, position)));
     let positions: Vec<&[u8]> = positions.iter().map(Vec::as_slice).collect();
     let (mut writer, is_expiry) = (Writer::new(tx, table), true);
-    for (position, json) in rows::get(tx, table, &positions)? {
+    for (position, item) in rows::get(tx, table, &positions)? {
         // A client may have changed the item before it was locked.
-        let item = StoredItem::parse(json)?;
-        let entry = keys.index_position(&item.attributes, &position);
-        if entry.is_some_and(|entry| (&expired.start..&expired.end).contains(&&entry)) {
-            writer.replace(
-                &position,
-                [Some(&item), None],
-                Origin { unix_ms, is_expiry },
-            )?;
+        let entry = keys.index_position(item.attributes()?, &position);
+        if entry.is_some_and(|entry| expired.contains(&entry)) {
+            let origin = Origin { unix_ms, is_expiry };
+            writer.replace(&position, Some(&OldItem::Whole(item)), None, origin)?;
         }
     }
     Ok(is_cut)
@@ -161,10 +145,13 @@ impl Tables {
         &self,
         work: impl FnMut(&Transaction<'_>) -> Result<bool> + Send + 'static,
     ) -> Result<bool> {
-        let started = self.clock.monotonic_us();
+        let started = self.node_env.clock.monotonic_us();
         let has_more = self.store.write(BACKGROUND, work).await?;
         if has_more {
-            tokio::time::sleep(Duration::from_micros(self.clock.monotonic_us() - started)).await;
+            tokio::time::sleep(Duration::from_micros(
+                self.node_env.clock.monotonic_us() - started,
+            ))
+            .await;
         }
         Ok(has_more)
     }
@@ -218,11 +205,11 @@ impl Tables {
     /// Repeats a step with the current time until it has no more work.
     async fn repeat(
         &self,
-        work: impl Fn(&Transaction<'_>, u64) -> Result<bool, StoreError> + Clone + Send + 'static,
+        work: impl Fn(&Transaction<'_>, u64) -> Result<bool> + Clone + Send + 'static,
     ) -> Result<()> {
         for _ in 0..STEPS_MAX {
-            let (work, now_ms) = (work.clone(), self.clock.unix_ms());
-            if !self.step(move |tx| Ok(work(tx, now_ms)?)).await? {
+            let (work, now_ms) = (work.clone(), self.node_env.clock.unix_ms());
+            if !self.step(move |tx| work(tx, now_ms)).await? {
                 break;
             }
         }

@@ -1,12 +1,13 @@
 //! The definitions of tables, and the store's tables for DynamoDB.
 
-use dynoxide::Item;
+use hearth_dynamodb::keys::KeySchema;
+use hearth_dynamodb::tables::TableDefinition;
+use hearth_dynamodb::{Index, IndexKind, TableSchema};
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
-use super::evaluator::Metadata;
-use super::keys::{KeySchema, POSITION_MAX_BYTES};
+use super::format::{self, ThroughputSettings};
 use super::streams::Stream;
-use super::throughput::Settings;
 use crate::store::schema::Type::{Bytes, Integer, Text};
 use crate::store::usage::Resource;
 use crate::store::{Lock, StoreError, Transaction, params, schema};
@@ -62,65 +63,10 @@ pub(super) struct Table {
     pub(super) indexes: Vec<Index>,
     /// Its streams, the newest last.
     pub(super) streams: Vec<Stream>,
-    pub(super) throughput: Settings,
-    pub(super) metadata: Metadata,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum IndexKind {
-    Global,
-    Local,
-    /// The items by their time to live. Clients do not see it.
-    Expiry,
-}
-
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct IndexDefinition {
-    pub(super) name: String,
-    pub(super) kind: IndexKind,
-    pub(super) keys: KeySchema,
-    /// The attributes that it has besides the keys. `None` for all.
-    pub(super) projection: Option<Vec<String>>,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Index {
-    /// The container of its items.
-    pub(super) id: i64,
-    pub(super) definition: IndexDefinition,
-    /// While it is built, the last position of the table that it covers.
-    pub(super) built_until: Option<Vec<u8>>,
-}
-
-impl Index {
-    /// Returns the position and the attributes of an item in this index, if it belongs there.
-    pub(super) fn entry(
-        &self,
-        table: &Table,
-        position: &[u8],
-        item: &Item,
-    ) -> Option<(Vec<u8>, Item)> {
-        if self
-            .built_until
-            .as_deref()
-            .is_some_and(|last| position > last)
-        {
-            return None;
-        }
-        let IndexDefinition {
-            keys, projection, ..
-        } = &self.definition;
-        let position = keys.index_position(item, position)?;
-        let is_projected = |name: &String| {
-            let mut keys = keys.attributes().chain(table.keys.attributes());
-            projection.as_ref().is_none_or(|all| all.contains(name))
-                || keys.any(|key| key.name == *name)
-        };
-        let attributes = item.iter().filter(|(name, _)| is_projected(name));
-        let attributes = attributes.map(|(name, value)| (name.clone(), value.clone()));
-        // As on AWS, an index leaves out an older item whose key is too large for it.
-        (position.len() <= POSITION_MAX_BYTES).then(|| (position, attributes.collect()))
-    }
+    /// This field and the next are the [definition](Self::definition). Operations on items need
+    /// only `keys` and `indexes`, which are derived from it, and do not parse the rest.
+    throughput: ThroughputSettings,
+    metadata: Box<RawValue>,
 }
 
 /// Returns the name of a table's lock, and the topic of its streams. Writers of items share the lock.
@@ -129,6 +75,43 @@ pub(super) fn lock_name(table: &str) -> String {
 }
 
 impl Table {
+    /// Returns a table without indexes and streams.
+    pub(super) fn new(id: i64, owner: &str, definition: &TableDefinition) -> super::Result<Self> {
+        let (metadata, throughput) = format::write(definition, None)?;
+        Ok(Self {
+            id,
+            name: definition.name.clone(),
+            owner: owner.to_owned(),
+            keys: definition.keys(&definition.key_schema)?,
+            indexes: Vec::new(),
+            streams: Vec::new(),
+            throughput,
+            metadata,
+        })
+    }
+
+    pub(super) fn schema(&self) -> TableSchema<'_> {
+        TableSchema {
+            name: &self.name,
+            keys: &self.keys,
+            indexes: &self.indexes,
+        }
+    }
+
+    pub(super) fn definition(&self) -> Result<TableDefinition, StoreError> {
+        Ok(format::read(&self.metadata, &self.throughput)?)
+    }
+
+    /// Replaces the definition, after the indexes and streams have followed it.
+    pub(super) fn set_definition(
+        &mut self,
+        definition: &TableDefinition,
+    ) -> Result<(), StoreError> {
+        let label = self.streams.last().map(Stream::label);
+        (self.metadata, self.throughput) = format::write(definition, label)?;
+        Ok(())
+    }
+
     /// Finds a table of any account. Requests use `Request::find_table`, which checks the owner.
     pub(super) fn find(tx: &Transaction<'_>, name: &str) -> Result<Option<Self>, StoreError> {
         let sql = "SELECT definition FROM dynamodb_tables WHERE name = $1";
@@ -169,15 +152,6 @@ impl Table {
                 definition
             ],
         )
-    }
-
-    /// Returns the index that clients know by a name.
-    pub(super) fn index(&self, name: &str) -> Option<&Index> {
-        let mut visible = self
-            .indexes
-            .iter()
-            .filter(|one| one.definition.kind != IndexKind::Expiry);
-        visible.find(|index| index.definition.name == name)
     }
 
     pub(super) fn expiry_index(&self) -> Option<&Index> {

@@ -2,25 +2,21 @@
 //! effect on any server, also after a restart or a failover. Source:
 //! <https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/transaction-apis.html>
 
-use std::collections::HashMap;
-
-use dynoxide::DynoxideError;
-use dynoxide::types::{build_transactional_capacity, transactional_read_capacity};
+use hearth_dynamodb::{Execution, ItemRequest, ReadUnits, RequestError};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::digest::JsonDigest;
 use super::{Request, Result};
-use crate::store::{Lock, StoreError, Transaction, params};
+use crate::store::{Lock, Transaction, params};
 
 /// "A client request token is valid for 10 minutes after the first request that uses it."
 const VALID_MS: u64 = 600_000;
-const TOKEN_MAX_BYTES: usize = 36;
 /// The most tokens that one transaction deletes.
 const DELETED_MAX: usize = 1_000;
 
-pub(super) struct Token<'a> {
-    token: &'a [u8],
+pub(super) struct Token {
+    token: Vec<u8>,
     /// The digest of the transaction's actions.
     digest: String,
 }
@@ -31,40 +27,42 @@ struct Outcome {
     digest: String,
     response: Value,
     /// The capacity that a retry consumes, by table.
-    read_units: HashMap<String, f64>,
+    read_units: ReadUnits,
 }
 
-impl<'a> Token<'a> {
-    pub(super) fn of(request: &'a Request) -> Result<Option<Self>> {
-        let actions = match request.operation.as_str() {
-            "TransactWriteItems" => "TransactItems",
-            "ExecuteTransaction" => "TransactStatements",
-            _ => return Ok(None),
-        };
-        let Some(token) = request.input["ClientRequestToken"].as_str() else {
+/// The member of a transaction that has its actions.
+#[derive(Deserialize)]
+struct TransactionActions {
+    #[serde(rename = "TransactItems", alias = "TransactStatements")]
+    digest: JsonDigest,
+}
+
+impl Token {
+    /// Returns the token of a request that writes. `body` is the text from which it was decoded.
+    pub(super) fn new(input: &ItemRequest, body: &[u8]) -> Result<Option<Self>> {
+        let Some(token) = input.token.clone().filter(|_| !input.is_read()) else {
             return Ok(None);
         };
-        let mut members: HashMap<String, JsonDigest> = super::parse(&request.text)?;
+        let actions: TransactionActions = serde_json::from_slice(body)
+            .map_err(|error| RequestError::Serialization(error.to_string()))?;
         Ok(Some(Self {
-            token: token.as_bytes(),
-            digest: hex::encode(members.remove(actions).unwrap_or_default().0),
+            token: token.into_bytes(),
+            digest: hex::encode(actions.digest.0),
         }))
     }
 
     /// Locks the token, and returns the response if the transaction has already committed.
-    pub(super) fn replay(&self, request: &Request, tx: &Transaction<'_>) -> Result<Option<String>> {
-        if self.token.len() > TOKEN_MAX_BYTES {
-            return Err(super::invalid(format!(
-                "1 validation error detected: Value '{}' at 'clientRequestToken' failed to satisfy \
-                 constraint: Member must have length less than or equal to {TOKEN_MAX_BYTES}",
-                String::from_utf8_lossy(self.token)
-            )));
-        }
+    pub(super) fn replay(
+        &self,
+        request: &Request,
+        tx: &Transaction<'_>,
+        input: &ItemRequest,
+    ) -> Result<Option<String>> {
         let name = [
             b"dynamodb token/",
             request.owner.account().as_bytes(),
             b"/",
-            self.token,
+            &self.token,
         ];
         tx.lock([Lock::exclusive(name.concat())]);
         let sql = "SELECT expires, outcome FROM dynamodb_tokens WHERE owner = $1 AND token = $2";
@@ -74,16 +72,9 @@ impl<'a> Token<'a> {
         };
         let mut outcome: Outcome = serde_json::from_str(&outcome)?;
         if outcome.digest != self.digest {
-            let text = "The ClientRequestToken was used for a transaction with other parameters.";
-            return Err(
-                DynoxideError::IdempotentParameterMismatchException(text.to_owned()).into(),
-            );
+            return Err(RequestError::IdempotentParameterMismatch.into());
         }
-        let mode = request.input["ReturnConsumedCapacity"]
-            .as_str()
-            .map(str::to_owned);
-        let capacity =
-            build_transactional_capacity(&outcome.read_units, &mode, transactional_read_capacity);
+        let capacity = Execution::retry_capacity(input, &outcome.read_units);
         if let Some(members) = outcome.response.as_object_mut() {
             members.remove("ConsumedCapacity");
             if let Some(capacity) = capacity {
@@ -97,14 +88,14 @@ impl<'a> Token<'a> {
     }
 
     pub(super) fn record(
-        self,
+        &self,
         request: &Request,
         tx: &Transaction<'_>,
         response: &str,
-        read_units: HashMap<String, f64>,
+        read_units: ReadUnits,
     ) -> Result<()> {
         let outcome = serde_json::to_string(&Outcome {
-            digest: self.digest,
+            digest: self.digest.clone(),
             response: serde_json::from_str(response)?,
             read_units,
         })?;
@@ -122,7 +113,7 @@ impl<'a> Token<'a> {
 }
 
 /// Deletes some expired tokens. Returns whether there may be more.
-pub(super) fn expire(tx: &Transaction<'_>, now_ms: u64) -> Result<bool, StoreError> {
+pub(super) fn expire(tx: &Transaction<'_>, now_ms: u64) -> Result<bool> {
     // The outer condition is checked again if a request has just renewed the token.
     let sql = "DELETE FROM dynamodb_tokens WHERE (owner, token) IN
         (SELECT owner, token FROM dynamodb_tokens WHERE expires < $1 ORDER BY expires LIMIT $2)

@@ -2,57 +2,107 @@
 
 use std::collections::BTreeMap;
 
-use dynoxide::Item;
-use dynoxide::types::item_size;
+use hearth_dynamodb::keys::Range;
+use hearth_dynamodb::{Index, Item, StoredItem, index_write_units};
 
-use super::catalog::{Index, Table, reported};
-use super::keys::Range;
+use super::Result;
+use super::catalog::{Table, reported};
 use super::streams::{self, Origin};
-use crate::store::{Page, StoreError, ToValue as _, Transaction, params};
+use crate::store::{FromRow, Page, StoreError, ToValue as _, Transaction, params};
 
 /// The bytes that a row takes besides its position and its item.
 const ROW_BYTES: usize = 64;
 /// The most positions in one statement. A connection prepares a statement for each number.
-const BATCH_MAX: usize = 16;
-
-/// An item as it is stored.
-#[derive(Clone, Debug)]
-pub(super) struct StoredItem {
-    pub(super) attributes: Item,
-    pub(super) json: String,
-}
-
-impl StoredItem {
-    pub(super) fn parse(json: String) -> Result<Self, StoreError> {
-        let attributes = serde_json::from_str(&json)?;
-        Ok(Self { attributes, json })
-    }
-
-    fn new(attributes: Item) -> Result<Self, StoreError> {
-        let json = serde_json::to_string(&attributes)?;
-        Ok(Self { attributes, json })
-    }
-}
+pub(super) const BATCH_MAX: usize = 16;
 
 /// An item of a table or an index, as JSON, with its position and its size on AWS.
-pub(super) type Row = (Vec<u8>, u64, String);
+pub(super) type Row = (Vec<u8>, usize, String);
 
-/// Returns the items at some positions of a table, as JSON.
+/// The sizes of a row's item, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ItemSizes {
+    pub(super) on_aws: usize,
+    json: usize,
+}
+
+/// The item that a write replaces, as far as it was read.
+#[derive(Debug)]
+pub(super) enum OldItem {
+    Whole(StoredItem),
+    /// This is enough unless the table [needs items](needs_items).
+    Sizes(ItemSizes),
+}
+
+impl OldItem {
+    pub(super) fn item(&self) -> Option<&StoredItem> {
+        match self {
+            Self::Whole(item) => Some(item),
+            Self::Sizes(_) => None,
+        }
+    }
+
+    pub(super) fn sizes(&self) -> ItemSizes {
+        match self {
+            Self::Whole(item) => sizes(item.size, &item.json),
+            Self::Sizes(sizes) => *sizes,
+        }
+    }
+}
+
+fn sizes(on_aws: usize, json: &str) -> ItemSizes {
+    let json = json.len();
+    ItemSizes { on_aws, json }
+}
+
+/// Whether each write to a table must read the item that it replaces.
+pub(super) fn needs_items(table: &Table) -> bool {
+    !table.indexes.is_empty() || streams::enabled(table).is_some()
+}
+
+/// Returns the items at some positions of a table.
 pub(super) fn get(
     tx: &Transaction<'_>,
     table: &Table,
     positions: &[&[u8]],
-) -> Result<BTreeMap<Vec<u8>, String>, StoreError> {
-    let mut found = BTreeMap::new();
+) -> Result<BTreeMap<Vec<u8>, StoredItem>, StoreError> {
+    let rows = select::<Row>(tx, table, "item", positions)?.into_iter();
+    Ok(rows
+        .map(|(position, size, json)| (position, StoredItem::new(size, json)))
+        .collect())
+}
+
+/// Returns the sizes of the items at some positions of a table.
+pub(super) fn get_sizes(
+    tx: &Transaction<'_>,
+    table: &Table,
+    positions: &[&[u8]],
+) -> Result<BTreeMap<Vec<u8>, ItemSizes>, StoreError> {
+    let rows = select(tx, table, JSON_BYTES, positions)?.into_iter();
+    Ok(rows
+        .map(|(position, on_aws, json)| (position, ItemSizes { on_aws, json }))
+        .collect())
+}
+
+/// The length of a row's JSON. Neither engine reads the text for it.
+const JSON_BYTES: &str = "CAST(octet_length(item) AS BIGINT)";
+
+/// Returns the position, the size and one more column of some rows.
+fn select<R: FromRow>(
+    tx: &Transaction<'_>,
+    table: &Table,
+    column: &str,
+    positions: &[&[u8]],
+) -> Result<Vec<R>, StoreError> {
+    let mut found = Vec::new();
     for batch in positions.chunks(BATCH_MAX) {
         let mut values = params![table.id];
         values.extend(batch.iter().map(|position| position.to_value()));
         // For `position IN (...)`, PostgreSQL reads a whole table if it takes most tables for small.
-        let select =
-            "SELECT position, item FROM dynamodb_items WHERE container = $1 AND position =";
-        let selects = (2..=values.len()).map(|at| format!("{select} ${at}"));
+        let selects = (2..=values.len()).map(|at| {
+            format!("SELECT position, size, {column} FROM dynamodb_items WHERE container = $1 AND position = ${at}")
+        });
         let sql = selects.collect::<Vec<_>>().join(" UNION ALL ");
-        found.extend(tx.query::<(Vec<u8>, String)>(&sql, values)?);
+        found.extend(tx.query(&sql, values)?);
     }
     Ok(found)
 }
@@ -97,6 +147,8 @@ pub(super) struct Writer<'a, 't> {
     table: &'a Table,
     /// The bytes of all rows that it has written.
     pub(super) written_bytes: u64,
+    /// The capacity units of its writes to indexes.
+    pub(super) index_units: Vec<(&'a Index, f64)>,
 }
 
 impl<'a, 't> Writer<'a, 't> {
@@ -105,30 +157,32 @@ impl<'a, 't> Writer<'a, 't> {
             tx,
             table,
             written_bytes: 0,
+            index_units: Vec::new(),
         }
     }
 
-    /// Counts a row as added, with the sign 1, or as removed, with -1.
-    fn count(&self, container: i64, position: &[u8], item: &StoredItem, sign: i64) {
-        let size = signed(item_size(&item.attributes));
-        self.tx.count(&reported(container), sign, sign * size);
-        let bytes = signed(stored_bytes(position, item));
+    /// Counts a row as added, with the sign 1, or as removed, with -1. Returns its stored bytes.
+    fn count(&self, container: i64, position: &[u8], sizes: ItemSizes, sign: i64) -> usize {
+        let bytes = ROW_BYTES + 2 * position.len() + sizes.json;
         self.tx
-            .count(&self.table.stored(container), 0, sign * bytes);
+            .count(&reported(container), sign, sign * signed(sizes.on_aws));
+        self.tx
+            .count(&self.table.stored(container), 0, sign * signed(bytes));
+        bytes
     }
 
     fn put(
         &mut self,
         container: i64,
         position: &[u8],
-        item: &StoredItem,
+        size: usize,
+        json: &str,
     ) -> Result<(), StoreError> {
-        self.count(container, position, item, 1);
-        self.written_bytes += stored_bytes(position, item) as u64;
+        self.written_bytes += self.count(container, position, sizes(size, json), 1) as u64;
         self.tx.execute(
             "INSERT INTO dynamodb_items VALUES ($1, $2, $3, $4)
             ON CONFLICT (container, position) DO UPDATE SET size = $3, item = $4",
-            params![container, position, item_size(&item.attributes), item.json],
+            params![container, position, size, json],
         )
     }
 
@@ -137,29 +191,56 @@ impl<'a, 't> Writer<'a, 't> {
         self.tx.execute(sql, params![container, position])
     }
 
-    /// Brings an index from one state of an item to another.
+    /// Brings an index from one state of an item to another. Returns the capacity units for that.
     pub(super) fn update_index(
         &mut self,
         index: &Index,
         position: &[u8],
-        [old, new]: [Option<&StoredItem>; 2],
-    ) -> Result<(), StoreError> {
-        let entry =
-            |item: Option<&StoredItem>| index.entry(self.table, position, &item?.attributes);
-        let (old, new) = (entry(old), entry(new));
-        if old == new {
-            return Ok(());
+        old: Option<&Item>,
+        new: Option<&Item>,
+    ) -> Result<f64, StoreError> {
+        let schema = self.table.schema();
+        let entry = |item: Option<&Item>| schema.entry(index, position, item?);
+        let (old_entry, new_entry) = (entry(old), entry(new));
+        if let (Some(old), None, None) = (old, &old_entry, &index.built_until) {
+            self.delete_invalid_entry(index, position, old)?;
         }
-        if let Some((position, item)) = old {
-            self.count(index.id, &position, &StoredItem::new(item)?, -1);
-            if new.as_ref().is_none_or(|(other, _)| *other != position) {
-                self.delete(index.id, &position)?;
+        if old_entry == new_entry {
+            return Ok(0.0);
+        }
+
+        if let Some(old) = &old_entry {
+            self.count(index.id, &old.position, sizes(old.size, &old.json), -1);
+            if new_entry
+                .as_ref()
+                .is_none_or(|new| new.position != old.position)
+            {
+                self.delete(index.id, &old.position)?;
             }
         }
-        match new {
-            Some((position, item)) => self.put(index.id, &position, &StoredItem::new(item)?),
-            None => Ok(()),
+        if let Some(new) = &new_entry {
+            self.put(index.id, &new.position, new.size, &new.json)?;
         }
+        Ok(index_write_units(old_entry.as_ref(), new_entry.as_ref()))
+    }
+
+    /// Deletes the entry that an earlier release may have built for an empty or oversized key.
+    fn delete_invalid_entry(
+        &self,
+        index: &Index,
+        position: &[u8],
+        item: &Item,
+    ) -> Result<(), StoreError> {
+        let Some(position) = index.definition.keys.index_position(item, position) else {
+            return Ok(());
+        };
+        let sql = format!(
+            "DELETE FROM dynamodb_items WHERE container = $1 AND position = $2 RETURNING size, {JSON_BYTES}"
+        );
+        for (on_aws, json) in self.tx.modify(&sql, params![index.id, position])? {
+            self.count(index.id, &position, ItemSizes { on_aws, json }, -1);
+        }
+        Ok(())
     }
 
     /// Replaces an item, which the transaction has locked. As on AWS, a write that changes nothing
@@ -167,29 +248,29 @@ impl<'a, 't> Writer<'a, 't> {
     pub(super) fn replace(
         &mut self,
         position: &[u8],
-        states @ [old, new]: [Option<&StoredItem>; 2],
+        old: Option<&OldItem>,
+        new: Option<&StoredItem>,
         origin: Origin,
-    ) -> Result<(), StoreError> {
-        let table = self.table;
-        if old.map(|item| &item.attributes) == new.map(|item| &item.attributes) {
+    ) -> Result<()> {
+        let (table, old_item) = (self.table, old.and_then(OldItem::item));
+        let old_attributes = old_item.map(StoredItem::attributes).transpose()?;
+        let new_attributes = new.map(StoredItem::attributes).transpose()?;
+        if old_attributes == new_attributes && old.is_some() == new.is_some() {
             return Ok(());
         }
+
         if let Some(old) = old {
-            self.count(table.id, position, old, -1);
+            self.count(table.id, position, old.sizes(), -1);
         }
         match new {
-            Some(new) => self.put(table.id, position, new)?,
+            Some(new) => self.put(table.id, position, new.size, &new.json)?,
             None => self.delete(table.id, position)?,
         }
         for index in &table.indexes {
-            self.update_index(index, position, states)?;
+            let units = self.update_index(index, position, old_attributes, new_attributes)?;
+            self.index_units.push((index, units));
         }
-        self.written_bytes += streams::append(self.tx, table, states, origin)?;
+        self.written_bytes += streams::append(self.tx, table, old_item, new, origin)?;
         Ok(())
     }
-}
-
-/// Returns the bytes for which a row counts.
-fn stored_bytes(position: &[u8], item: &StoredItem) -> usize {
-    ROW_BYTES + 2 * position.len() + item.json.len()
 }

@@ -5,18 +5,16 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use dynoxide::actions::get_records::{GetRecordsRequest, StreamRecord};
-use dynoxide::actions::get_shard_iterator::GetShardIteratorRequest;
-use dynoxide::actions::list_streams::ListStreamsRequest;
-use dynoxide::streams::{LOCAL_REGION, stream_arn};
-use dynoxide::{DynoxideError, Item};
+use hearth_dynamodb::tables::split_arn;
+use hearth_dynamodb::{Item, RequestError, StoredItem};
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
 use super::catalog::{Table, lock_name};
-use super::rows::{StoredItem, signed};
-use super::{DynamoError, Request, Result, invalid, parse};
+use super::rows::signed;
+use super::{DynamoError, Request, Result, invalid};
 use crate::store::{Lock, Page, StoreError, Transaction, params};
 
 /// The id of the only shard of every stream.
@@ -55,7 +53,8 @@ impl Stream {
     }
 }
 
-fn enabled(table: &Table) -> Option<&Stream> {
+/// Returns the stream to which a table's writes add records.
+pub(super) fn enabled(table: &Table) -> Option<&Stream> {
     table.streams.last().filter(|stream| stream.end.is_none())
 }
 
@@ -63,9 +62,9 @@ fn enabled(table: &Table) -> Option<&Stream> {
 pub(super) fn follow_definition(
     tx: &Transaction<'_>,
     table: &mut Table,
+    view_type: Option<String>,
     now_ms: u64,
 ) -> Result<()> {
-    let view_type = table.metadata.stream_view_type().map(str::to_owned);
     match (view_type, table.streams.last_mut()) {
         (None, Some(stream)) if stream.end.is_none() => {
             stream.end = Some((tx.next_id()?, now_ms));
@@ -107,7 +106,7 @@ impl Origin {
 struct Record<I> {
     event: String,
     is_expiry: bool,
-    keys: Item,
+    keys: I,
     old: Option<I>,
     new: Option<I>,
 }
@@ -116,9 +115,10 @@ struct Record<I> {
 pub(super) fn append(
     tx: &Transaction<'_>,
     table: &Table,
-    [old, new]: [Option<&StoredItem>; 2],
+    old: Option<&StoredItem>,
+    new: Option<&StoredItem>,
     origin: Origin,
-) -> Result<u64, StoreError> {
+) -> Result<u64> {
     let (Some(stream), Some(item)) = (enabled(table), new.or(old)) else {
         return Ok(0);
     };
@@ -127,21 +127,16 @@ pub(super) fn append(
         (_, None) => "REMOVE",
         _ => "MODIFY",
     };
-    let key = |name: &String| Some((name.clone(), item.attributes.get(name)?.clone()));
-    let record = serde_json::to_string(&Record {
+    let image = |item: Option<_>, kind: &str| {
+        let shown = item.filter(|_| stream.view_type.contains(kind));
+        shown.map(StoredItem::attributes).transpose()
+    };
+    let record = serde_json::to_string(&Record::<&Item> {
         event: event.to_owned(),
         is_expiry: origin.is_expiry,
-        keys: table
-            .keys
-            .attributes()
-            .filter_map(|one| key(&one.name))
-            .collect(),
-        old: old
-            .filter(|_| stream.view_type.contains("OLD"))
-            .map(|item| &item.attributes),
-        new: new
-            .filter(|_| stream.view_type.contains("NEW"))
-            .map(|item| &item.attributes),
+        keys: &table.keys.key_of(item.attributes()?),
+        old: image(old, "OLD")?,
+        new: image(new, "NEW")?,
     })?;
     let bytes = ROW_BYTES + record.len();
     tx.count(&table.stored(table.id), 0, signed(bytes));
@@ -178,48 +173,90 @@ fn sequence_number(id: i64) -> String {
 
 fn missing(arn: &str) -> DynamoError {
     let text = format!("Requested resource not found: Stream: {arn} not found");
-    DynoxideError::ResourceNotFoundException(text).into()
+    RequestError::ResourceNotFound(text).into()
+}
+
+/// Returns the streams of a table that can still be read, the oldest first.
+fn readable(table: &Table, now_ms: u64) -> impl Iterator<Item = &Stream> {
+    let streams = table.streams.iter();
+    streams.filter(move |one| {
+        one.end
+            .is_none_or(|(_, ended)| ended + RETENTION_MS >= now_ms)
+    })
 }
 
 fn find(request: &Request, tx: &Transaction<'_>, arn: &str) -> Result<(Table, Stream)> {
-    let table = request.find_table(tx, arn.split('/').nth(1).unwrap_or_default())?;
+    let table = request.find_table(tx, split_arn(arn)?.0)?;
     let table = table.ok_or_else(|| missing(arn))?;
-    let is_it = |one: &&Stream| {
-        let is_kept = one
-            .end
-            .is_none_or(|(_, ended)| ended + RETENTION_MS >= request.now_ms);
-        is_kept && stream_arn(&table.name, &one.label()) == arn
-    };
-    let stream = table.streams.iter().find(is_it).cloned();
+    let is_it = |one: &&Stream| request.tables.scope.stream_arn(&table.name, &one.label()) == arn;
+    let stream = readable(&table, request.now_ms).find(is_it).cloned();
     Ok((table, stream.ok_or_else(|| missing(arn))?))
 }
 
-/// Returns the enabled streams, in the order of their tables.
-pub(super) fn list(request: &Request, tx: &Transaction<'_>) -> Result<String> {
-    let input: ListStreamsRequest = parse(&request.text)?;
-    let limit = input.limit.unwrap_or(100).clamp(1, 100);
-    let start = input.exclusive_start_stream_arn.as_deref();
-    let mut after = start
-        .and_then(|arn| arn.split('/').nth(1))
-        .unwrap_or_default()
-        .to_owned();
+/// Returns the value of a `Limit`, whose default is its maximum.
+fn limit(requested: Option<i64>, maximum: usize) -> Result<usize> {
+    match requested.map(usize::try_from) {
+        None => Ok(maximum),
+        Some(Ok(limit)) if (1..=maximum).contains(&limit) => Ok(limit),
+        Some(_) => Err(invalid(format!("Limit must be between 1 and {maximum}"))),
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ListStreamsInput {
+    table_name: Option<String>,
+    limit: Option<i64>,
+    exclusive_start_stream_arn: Option<String>,
+}
+
+/// Returns the streams that can be read, in the order of their tables and then of their labels.
+pub(super) fn list(
+    request: &Request,
+    tx: &Transaction<'_>,
+    input: &ListStreamsInput,
+) -> Result<String> {
+    let limit = limit(input.limit, 100)?;
+    let start = input
+        .exclusive_start_stream_arn
+        .as_deref()
+        .map(split_arn)
+        .transpose()?;
+    let start = start.map_or(("", ""), |(table, label)| {
+        (table, label.unwrap_or_default())
+    });
+    let entries = |table: &Table| -> Vec<Value> {
+        let labels = readable(table, request.now_ms).map(Stream::label);
+        let entry = |label: String| {
+            let arn = request.tables.scope.stream_arn(&table.name, &label);
+            json!({ "StreamArn": arn, "StreamLabel": label, "TableName": table.name })
+        };
+        labels
+            .filter(|label| (&*table.name, &**label) > start)
+            .map(entry)
+            .collect()
+    };
+
     let mut streams = Vec::new();
-    while streams.len() <= limit {
-        let tables = match &input.table_name {
-            Some(name) => {
-                Vec::from_iter(request.find_table(tx, name)?.filter(|one| one.name > after))
-            }
-            None => Table::with_expiring_data(tx, &after)?,
-        };
-        let Some(last) = tables.last() else {
-            break;
-        };
-        after.clone_from(&last.name);
-        streams.extend(tables.iter().filter_map(|table| {
-            let label = enabled(table)?.label();
-            let arn = stream_arn(&table.name, &label);
-            Some(json!({ "StreamArn": arn, "StreamLabel": label, "TableName": table.name }))
-        }));
+    if let Some(name) = &input.table_name {
+        streams.extend(
+            request
+                .find_table(tx, request.table_name(name)?)?
+                .iter()
+                .flat_map(entries),
+        );
+    } else {
+        // Like the query below, this covers all accounts. The gateway selects the caller's tables.
+        streams.extend(Table::find(tx, start.0)?.iter().flat_map(entries));
+        let mut after = start.0.to_owned();
+        while streams.len() <= limit {
+            let mut tables = Table::with_expiring_data(tx, &after)?;
+            streams.extend(tables.iter().flat_map(entries));
+            let Some(last) = tables.pop() else {
+                break;
+            };
+            after = last.name;
+        }
     }
     let last = (streams.len() > limit).then(|| streams[limit - 1]["StreamArn"].clone());
     streams.truncate(limit);
@@ -232,14 +269,19 @@ pub(super) fn list(request: &Request, tx: &Transaction<'_>) -> Result<String> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct DescribeStreamRequest {
+pub(super) struct DescribeStreamInput {
     stream_arn: String,
+    limit: Option<i64>,
     exclusive_start_shard_id: Option<String>,
 }
 
 /// Describes a stream with its only shard.
-pub(super) fn describe(request: &Request, tx: &Transaction<'_>) -> Result<String> {
-    let input: DescribeStreamRequest = parse(&request.text)?;
+pub(super) fn describe(
+    request: &Request,
+    tx: &Transaction<'_>,
+    input: &DescribeStreamInput,
+) -> Result<String> {
+    limit(input.limit, 100)?;
     let (table, stream) = find(request, tx, &input.stream_arn)?;
     let mut range = json!({ "StartingSequenceNumber": sequence_number(stream.after + 1) });
     if let Some((end, _)) = stream.end {
@@ -254,7 +296,7 @@ pub(super) fn describe(request: &Request, tx: &Transaction<'_>) -> Result<String
         "StreamViewType": stream.view_type,
         "CreationRequestDateTime": stream.created / 1_000,
         "TableName": table.name,
-        "KeySchema": table.metadata.key_elements()?,
+        "KeySchema": table.definition()?.key_schema,
         "Shards": shards,
     });
     Ok(json!({ "StreamDescription": description }).to_string())
@@ -282,7 +324,7 @@ impl Position {
 /// Returns the topic of the stream that a `GetRecords` request reads.
 pub(super) fn topic(body: &[u8]) -> Option<String> {
     // Harmless: the operation itself rejects an invalid request.
-    let input: GetRecordsRequest = hearth_bounded::json::from_slice(body).ok()?;
+    let input: GetRecordsInput = hearth_bounded::json::from_slice(body).ok()?;
     let position = Position::decode(&input.shard_iterator)?;
     position.arn.split('/').nth(1).map(lock_name)
 }
@@ -309,12 +351,24 @@ fn requested_id(number: Option<&str>) -> Result<i64> {
         .ok_or_else(|| invalid("Invalid SequenceNumber for the shard"))
 }
 
-pub(super) fn iterator(request: &Request, tx: &Transaction<'_>) -> Result<String> {
-    let input: GetShardIteratorRequest = parse(&request.text)?;
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct GetShardIteratorInput {
+    stream_arn: String,
+    shard_id: String,
+    shard_iterator_type: String,
+    sequence_number: Option<String>,
+}
+
+pub(super) fn iterator(
+    request: &Request,
+    tx: &Transaction<'_>,
+    input: &GetShardIteratorInput,
+) -> Result<String> {
     let (table, stream) = find(request, tx, &input.stream_arn)?;
     if input.shard_id != SHARD {
         let text = "Requested resource not found: Shard does not exist";
-        return Err(DynoxideError::ResourceNotFoundException(text.to_owned()).into());
+        return Err(RequestError::ResourceNotFound(text.to_owned()).into());
     }
     let after = match (
         input.shard_iterator_type.as_str(),
@@ -332,7 +386,7 @@ pub(super) fn iterator(request: &Request, tx: &Transaction<'_>) -> Result<String
         (other, _) => return Err(invalid(format!("Invalid ShardIteratorType: {other}"))),
     };
     let position = Position {
-        arn: input.stream_arn,
+        arn: input.stream_arn.clone(),
         after: after.max(stream.after),
     };
     Ok(json!({ "ShardIterator": position.encode()? }).to_string())
@@ -346,14 +400,32 @@ struct Event {
     dynamodb: StreamRecord,
 }
 
-fn event(stream: &Stream, (id, created, size, text): (i64, u64, i64, String)) -> Result<Event> {
-    let record: Record<Item> = serde_json::from_str(&text)?;
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct StreamRecord {
+    keys: Box<RawValue>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    new_image: Option<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    old_image: Option<Box<RawValue>>,
+    sequence_number: String,
+    size_bytes: i64,
+    stream_view_type: String,
+    approximate_creation_date_time: f64,
+}
+
+fn event(
+    region: &str,
+    stream: &Stream,
+    (id, created, size, text): (i64, u64, i64, String),
+) -> Result<Event> {
+    let record: Record<Box<RawValue>> = serde_json::from_str(&text)?;
     let mut head = json!({
         "eventID": format!("{:x}", md5::compute(format!("{}/{id}", stream.created))),
         "eventName": record.event,
         "eventVersion": "1.1",
         "eventSource": "aws:dynamodb",
-        "awsRegion": LOCAL_REGION,
+        "awsRegion": region,
     });
     if record.is_expiry {
         head["userIdentity"] =
@@ -379,9 +451,16 @@ struct GetRecordsResponse {
     next_shard_iterator: Option<String>,
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct GetRecordsInput {
+    shard_iterator: String,
+    limit: Option<i64>,
+}
+
 /// Returns the records after an iterator. A disabled stream ends with its last record.
-pub(super) async fn records(request: Arc<Request>) -> Result<String> {
-    let input: GetRecordsRequest = parse(&request.text)?;
+pub(super) async fn records(request: Arc<Request>, input: GetRecordsInput) -> Result<String> {
+    let rows_max = limit(input.limit, PAGE_RECORDS)?;
     let position = Position::decode(&input.shard_iterator);
     let position = position.ok_or_else(|| invalid("Invalid ShardIterator"))?;
     let (store, owner) = (&request.tables.store, request.owner.account());
@@ -400,13 +479,14 @@ pub(super) async fn records(request: Arc<Request>) -> Result<String> {
     }
     // A writer with a smaller number than `last` may not have committed yet. It holds this lock.
     store.barrier(owner, lock_name(&table.name)).await?;
+    let region = request.tables.scope.region.clone();
     let read = store.read(owner, move |tx| {
         let (rows, is_cut) = tx.page::<(i64, u64, i64, String)>(Page {
             columns: "id, created, size, record",
             size: "size",
             source: "FROM dynamodb_records WHERE container = $1 AND id > $2 AND id <= $3 ORDER BY id",
             params: params![table.id, position.after, last],
-            rows_max: input.limit.unwrap_or(PAGE_RECORDS).clamp(1, PAGE_RECORDS),
+            rows_max,
             bytes_max: PAGE_BYTES,
         })?;
         let next = Position {
@@ -414,7 +494,7 @@ pub(super) async fn records(request: Arc<Request>) -> Result<String> {
             after: rows.last().filter(|_| is_cut).map_or(last, |row| row.0),
         };
         Ok(serde_json::to_string(&GetRecordsResponse {
-            records: rows.into_iter().map(|row| event(&stream, row)).collect::<Result<_>>()?,
+            records: rows.into_iter().map(|row| event(&region, &stream, row)).collect::<Result<_>>()?,
             next_shard_iterator: Some(next.encode()?),
         })?)
     });

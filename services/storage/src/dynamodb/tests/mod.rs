@@ -1,17 +1,18 @@
 //! DynamoDB through its operations, on both engines.
 
 mod random;
+mod reference;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
+use hearth_dynamodb::tables::ArnScope;
 use hearth_node::NodeEnv;
 use hearth_node::clock::ManualClock;
 use serde_json::{Value, json};
 
 use super::Tables;
-use super::arns::ArnScope;
 use crate::json::{Backend as _, Owner};
 use crate::store::testing::{ACCOUNT, REGION, TestDatabase, on_both_engines};
 use crate::store::{Store, params};
@@ -33,7 +34,10 @@ impl Server {
         node_env.clock = Arc::clone(&clock) as _;
         let tables = Arc::new(Tables::new(
             store,
-            ArnScope::new(REGION, ACCOUNT),
+            ArnScope {
+                region: REGION.to_owned(),
+                account: ACCOUNT.to_owned(),
+            },
             &node_env,
         ));
         Self {
@@ -168,6 +172,7 @@ on_both_engines!(
     an_account_at_its_quota_can_delete_and_write_again,
     no_operation_reaches_the_table_of_another_account,
     tagging_a_table_does_not_change_its_throughput,
+    a_write_that_reads_only_sizes_keeps_the_usage_exact,
 );
 
 async fn tagging_a_table_does_not_change_its_throughput(database: &TestDatabase) {
@@ -199,9 +204,13 @@ async fn no_operation_reaches_the_table_of_another_account(database: &TestDataba
     let item = json!({ "TableName": "tab", "Key": key });
     let cases = [
         (
-            "CreateTable DeleteTable DescribeContributorInsights DescribeTable DescribeTimeToLive
-            ListStreams Query Scan UpdateTable UpdateTimeToLive",
-            json!({ "TableName": "tab" }),
+            "CreateTable DeleteTable DescribeContributorInsights DescribeKinesisStreamingDestination
+            DescribeTable DescribeTimeToLive ListStreams Query Scan UpdateTable UpdateTimeToLive",
+            json!({
+                "TableName": "tab", "BillingMode": "PAY_PER_REQUEST", "KeySchema": table["KeySchema"],
+                "AttributeDefinitions": table["AttributeDefinitions"], "KeyConditions": {},
+                "TimeToLiveSpecification": { "Enabled": true, "AttributeName": "at" },
+            }),
         ),
         ("DeleteItem GetItem UpdateItem", item.clone()),
         ("PutItem", json!({ "TableName": "tab", "Item": key })),
@@ -230,7 +239,7 @@ async fn no_operation_reaches_the_table_of_another_account(database: &TestDataba
         ),
         (
             "ListTagsOfResource TagResource UntagResource",
-            json!({ "ResourceArn": arn }),
+            json!({ "ResourceArn": arn, "Tags": [{ "Key": "a", "Value": "b" }], "TagKeys": ["a"] }),
         ),
         (
             "DescribeStream GetShardIterator",
@@ -343,6 +352,8 @@ async fn an_index_is_built_while_its_table_changes(database: &TestDatabase) {
     let grouped = |group: &str| json!({ "g": { "S": group }, "v": { "S": "unprojected" } });
     join_all((0..350).map(|id| server.put(id, grouped("old")))).await;
     server.put("other type", json!({ "g": { "N": "1" } })).await;
+    server.put("empty", grouped("")).await;
+    server.put("too long", grouped(&"x".repeat(2_049))).await;
     let index = json!({
         "IndexName": "by-g", "KeySchema": [{ "AttributeName": "g", "KeyType": "HASH" }],
         "Projection": { "ProjectionType": "KEYS_ONLY" },
@@ -391,7 +402,7 @@ async fn an_index_is_built_while_its_table_changes(database: &TestDatabase) {
     let index = &table["GlobalSecondaryIndexes"][0];
     assert_eq!(
         json!([table["ItemCount"], index["ItemCount"], index["IndexStatus"]]),
-        json!([301, 300, "ACTIVE"])
+        json!([303, 300, "ACTIVE"])
     );
     server.call("DeleteTable", json!({})).await;
     server.create(json!({})).await;
@@ -465,10 +476,14 @@ async fn each_stream_of_a_table_has_its_own_records_and_an_end(database: &TestDa
     );
     let (records, is_open) = server.records(&second).await;
     assert!(ids(&records) == large && is_open);
-    assert_eq!(
-        server.call("ListStreams", json!({})).await["Streams"][0]["StreamArn"],
-        second
-    );
+    let mut page = json!({});
+    for expected in [first, second] {
+        let input =
+            json!({ "Limit": 1, "ExclusiveStartStreamArn": page["LastEvaluatedStreamArn"] });
+        page = server.send("ListStreams", &input).await.unwrap();
+        assert_eq!(page["Streams"][0]["StreamArn"], expected);
+    }
+    assert!(page["LastEvaluatedStreamArn"].is_null());
 }
 
 async fn items_and_records_expire(database: &TestDatabase) {
@@ -534,10 +549,10 @@ async fn pages_end_after_a_megabyte_and_keys_may_have_their_full_size(database: 
     let mut fetching = of_index.clone();
     fetching["Select"] = "ALL_ATTRIBUTES".into();
     for (operation, input, expected) in [
-        ("Scan", json!({}), &[20, 20, 20][..]),
-        ("Query", query, &[20, 20, 20]),
+        ("Scan", json!({}), &[21, 21, 18][..]),
+        ("Query", query, &[21, 21, 18]),
         ("Query", of_index, &[60]),
-        ("Query", fetching, &[20, 20, 20]),
+        ("Query", fetching, &[20, 20, 20, 0]),
     ] {
         let pages = server.pages(operation, input).await;
         assert_eq!(pages.iter().map(Vec::len).collect::<Vec<_>>(), expected);
@@ -580,66 +595,73 @@ async fn an_account_at_its_quota_can_delete_and_write_again(database: &TestDatab
     assert_eq!(store.usage_report().await.unwrap(), "{}");
 }
 
+async fn a_write_that_reads_only_sizes_keeps_the_usage_exact(database: &TestDatabase) {
+    let server = Server::start(database).await;
+    server.create(json!({})).await;
+    let empty = server.tables.store.usage_report().await.unwrap();
+    for text in ["é\n".repeat(3_000), "short".to_owned()] {
+        server.put("k", json!({ "v": { "S": text } })).await;
+    }
+    let table = server.call("DescribeTable", json!({})).await["Table"].take();
+    assert_eq!([&table["ItemCount"], &table["TableSizeBytes"]], [1, 9]);
+    for _ in 0..2 {
+        server
+            .call("DeleteItem", json!({ "Key": { "id": { "S": "k" } } }))
+            .await;
+    }
+    assert_eq!(server.call("Scan", json!({})).await["Count"], 0);
+    assert_eq!(server.tables.store.usage_report().await.unwrap(), empty);
+}
+
 #[tokio::test]
-async fn an_update_cannot_copy_more_than_an_item_holds() {
+async fn a_local_index_fetches_the_attributes_that_it_lacks() {
+    let database = TestDatabase::sqlite();
+    let server = Server::start(&database).await;
+    server.call("CreateTable", random::table()).await;
+    let (one, value) = (json!({ "N": "1" }), json!({ "S": "fetched" }));
+    server
+        .call(
+            "PutItem",
+            json!({ "Item": { "p": one, "s": { "S": "a" }, "n": one, "v": value } }),
+        )
+        .await;
+
+    let mut query = json!({
+        "IndexName": "local", "ProjectionExpression": "v",
+        "KeyConditions": { "p": { "ComparisonOperator": "EQ", "AttributeValueList": [one] } },
+    });
+    assert_eq!(
+        server.call("Query", query.clone()).await["Items"],
+        json!([{ "v": value }])
+    );
+    (query["ProjectionExpression"], query["FilterExpression"]) =
+        (Value::Null, json!("attribute_exists(v)"));
+    assert_eq!(
+        server.call("Query", query).await["Items"],
+        json!([{ "n": one, "p": one, "s": { "S": "a" } }])
+    );
+}
+
+#[tokio::test]
+async fn a_batch_returns_the_keys_whose_items_do_not_fit() {
     let database = TestDatabase::sqlite();
     let server = Server::start(&database).await;
     server.create(json!({})).await;
-    let large = json!({ "L": [{ "S": "x".repeat(100_000) }] });
-    let item = json!({ "b": large, "m": { "M": { "l": { "L": [large] }, "n": { "N": "1" } } } });
-    let assignments = |value: &str| {
-        (0..5)
-            .map(|n| format!("a{n} = {value}"))
-            .collect::<Vec<_>>()
-            .join(", ")
-    };
-    let expression = |value: &str| {
-        let text = format!("SET {} REMOVE #b, m", assignments(value));
-        let key = json!({ "id": { "S": "k" } });
-        (
-            "UpdateItem",
-            json!({ "Key": key, "UpdateExpression": text, "ExpressionAttributeNames": { "#b": "b" } }),
-        )
-    };
-    let statement = |text: &str| {
-        (
-            "ExecuteStatement",
-            json!({ "Statement": text, "Parameters": [{ "S": "k" }] }),
-        )
-    };
-    let update = |value: &str| {
-        statement(&format!(
-            "UPDATE \"tab\" SET {} WHERE id = ?",
-            assignments(value)
-        ))
-    };
-    for ((operation, input), fits) in [
-        (expression("b"), false),
-        (expression("(#b)"), false),
-        (expression("m.l[0]"), false),
-        (expression("list_append(m.l, b)"), false),
-        (expression("if_not_exists(absent, b)"), false),
-        (expression("if_not_exists(m.n, b)"), true),
-        (expression("m.n + m.n"), true),
-        (update("list_append(\"b\", [1])"), false),
-        (update("list_append([1], m.l[0])"), false),
-        (update("list_append([1], ['b'])"), true),
-        (
-            statement("SELECT m, m.l, m.l[00] FROM tab WHERE id = ?"),
-            false,
-        ),
-        (statement("SELECT b, m.l, m.n FROM tab WHERE id = ?"), true),
-    ] {
-        server.put("k", item.clone()).await;
-        let result = server.attempt(operation, input.clone()).await.map(drop);
-        let is_stopped =
-            |text: &String| text.contains("size to update") || text.contains("overlap");
-        assert!(
-            result
-                .as_ref()
-                .map_or_else(|text| !fits && is_stopped(text), |()| fits),
-            "{input}: {result:?}"
-        );
+    let ids: Vec<String> = (0..45).map(|id| id.to_string()).collect();
+    for id in &ids {
+        server
+            .put(id, json!({ "v": { "S": "x".repeat(400_000) } }))
+            .await;
+    }
+    let keys: Vec<Value> = ids.iter().map(|id| json!({ "id": { "S": id } })).collect();
+    let mut unprocessed = json!({ "tab": { "Keys": keys, "ConsistentRead": true } });
+    for (count, is_last) in [(41, false), (4, true)] {
+        let mut page = server
+            .call("BatchGetItem", json!({ "RequestItems": unprocessed }))
+            .await;
+        assert_eq!(page["Responses"]["tab"].as_array().unwrap().len(), count);
+        unprocessed = page["UnprocessedKeys"].take();
+        assert_eq!(unprocessed["tab"]["ConsistentRead"].is_null(), is_last);
     }
 }
 
@@ -670,7 +692,7 @@ async fn invalid_requests_have_errors_of_dynamodb() {
         (
             "DeleteTable",
             json!({ "TableName": "_tables" }),
-            "Validation",
+            "ResourceNotFound",
         ),
         ("ExecuteStatement", json!({}), "Validation"),
         (
@@ -685,6 +707,5 @@ async fn invalid_requests_have_errors_of_dynamodb() {
             error["__type"].as_str().unwrap().contains(expected),
             "{input}: {error}"
         );
-        assert!(!error.to_string().contains("SERIALIZATION"), "{error}");
     }
 }

@@ -1,12 +1,18 @@
-//! Random requests must get the same responses as from dynoxide with all rows in its tables. So the
-//! evaluator gets every row that matters, and the store keeps what it changes.
+//! Random requests must get the same responses as from dynoxide, apart from the wording of errors.
+//! The requests avoid its known faults, which have tests with AWS's results instead:
+//! - A query of a local index does not fetch the attributes of its projection from the table.
+//! - An update that only removes attributes creates a missing item.
+//! - `UPDATED_OLD` and `UPDATED_NEW` return whole attributes instead of the changed paths.
+//! - `KeyConditions` is rejected beside an expression.
+//! - A new index includes older items whose key for it is empty.
+//!
+//! [`comparable`], [`normalize`] and [`is_known_difference`] name what else is not compared.
 
 use hearth_node::random::{Random as _, SeededRandom};
 use serde_json::{Value, json};
 
 use super::Server;
-use crate::dynamodb::DynamoError;
-use crate::dynamodb::evaluator::Evaluator;
+use super::reference::Reference;
 use crate::store::testing::{TestDatabase, on_both_engines};
 
 /// Each key attribute, with its type and its values.
@@ -26,7 +32,7 @@ const SOURCES: [(&str, &[&str], &[&str], &str); 5] = [
     ("several", &["g", "p"], &["n", "s"], "ALL"),
 ];
 
-fn table() -> Value {
+pub(super) fn table() -> Value {
     let describe = |(name, partition, sort, projection): (&str, &[&str], &[&str], &str)| {
         let keys = partition
             .iter()
@@ -84,7 +90,109 @@ impl Generator {
         {
             item[name] = self.value(name);
         }
+        item["d"] = self.any_value(2);
         item
+    }
+
+    /// Returns a value of any type.
+    fn any_value(&self, depth: usize) -> Value {
+        let inner = || self.any_value(depth - 1);
+        match self.below(if depth == 0 { 5 } else { 7 }) {
+            0 => json!({ "S": self.pick(&["", "a", "ab", "é"]) }),
+            1 => json!({ "NS": self.pick(&[&["1"][..], &["1", "2"]]) }),
+            2 => json!({ "BOOL": self.below(2) == 0 }),
+            3 | 4 => json!({ "N": self.pick(&["0", "1", "2", "-0.5"]) }),
+            5 => json!({ "L": self.some(inner) }),
+            _ => json!({ "M": { "x": inner(), "y": inner() } }),
+        }
+    }
+
+    /// Adds a value to a request, and returns its placeholder.
+    fn placeholder(members: &mut Value, value: Value) -> String {
+        let values = &mut members["ExpressionAttributeValues"];
+        let name = format!(":{}", values.as_object().map_or(0, serde_json::Map::len));
+        values[&name] = value;
+        name
+    }
+
+    fn path(&self) -> &'static str {
+        self.pick(&["v", "w", "d", "d", "d.x", "d[0]", "d[1].y", "absent"])
+    }
+
+    /// Returns a condition on the attributes that are not keys, and adds its values to a request.
+    fn condition(&self, members: &mut Value, depth: usize) -> String {
+        let (path, kind) = (self.path(), self.below(if depth == 0 { 8 } else { 11 }));
+        let mut value = |value| Self::placeholder(members, value);
+        let number = || json!({ "N": self.below(3).to_string() });
+        match kind {
+            0 => format!(
+                "{path} {} {}",
+                self.pick(&["=", "<>"]),
+                value(self.any_value(1))
+            ),
+            1 => format!(
+                "{path} {} {}",
+                self.pick(&["<", "<=", ">", ">="]),
+                value(number())
+            ),
+            2 => format!(
+                "size({path}) BETWEEN {} AND {}",
+                value(number()),
+                value(json!({ "N": "2" }))
+            ),
+            3 => format!(
+                "{path} IN ({}, {})",
+                value(number()),
+                value(self.any_value(0))
+            ),
+            4 => format!("contains({path}, {})", value(self.any_value(0))),
+            5 => format!("begins_with({path}, {})", value(json!({ "S": "a" }))),
+            6 => format!(
+                "attribute_type({path}, {})",
+                value(json!({ "S": self.pick(&["N", "L", "M"]) }))
+            ),
+            7 => format!("attribute_{}exists({path})", self.pick(&["", "not_"])),
+            8 => format!("NOT ({})", self.condition(members, depth - 1)),
+            _ => {
+                let (left, right) = (
+                    self.condition(members, depth - 1),
+                    self.condition(members, depth - 1),
+                );
+                format!("{left} {} {right}", self.pick(&["AND", "OR"]))
+            }
+        }
+    }
+
+    /// Returns the members of an update. It always sets an attribute, so it creates a missing item.
+    fn update(&self, name: &str) -> Value {
+        let (mut members, path) = (
+            json!({ "Key": self.key() }),
+            self.pick(&["d", "d", "d.x", "d[1]"]),
+        );
+        let mut value = |value| Self::placeholder(&mut members, value);
+        let change = match self.below(8) {
+            0 => format!("REMOVE {name}"),
+            1 => format!("REMOVE {path}"),
+            2 => format!(", {path} = {}", value(self.any_value(2))),
+            3 => format!(
+                ", {path} = if_not_exists({}, {}) + w",
+                self.path(),
+                value(json!({ "N": "0.5" }))
+            ),
+            4 => format!(
+                ", {path} = list_append({path}, {})",
+                value(json!({ "L": [self.any_value(1)] }))
+            ),
+            5 => format!(
+                "{} {path} {}",
+                self.pick(&["ADD", "DELETE"]),
+                value(json!({ "NS": ["2", "3"] }))
+            ),
+            _ => format!(", {name} = {}", value(self.value(name))),
+        };
+        let text = format!("SET u = {} {change}", value(self.any_value(0)));
+        members["UpdateExpression"] = text.into();
+        members
     }
 
     /// Returns an action of a transaction, with its name.
@@ -92,27 +200,12 @@ impl Generator {
         let name = self.pick(&["g", "b", "n", "v"]);
         let (action, mut members) = match self.below(6) {
             0 => ("Delete", json!({ "Key": self.key() })),
-            1 => (
-                "Update",
-                json!({ "Key": self.key(), "UpdateExpression": format!("REMOVE {name}") }),
-            ),
-            2 => {
-                let (text, values) = (
-                    format!("SET {name} = :v"),
-                    json!({ ":v": self.value(name) }),
-                );
-                (
-                    "Update",
-                    json!({ "Key": self.key(), "UpdateExpression": text, "ExpressionAttributeValues": values }),
-                )
-            }
+            1 | 2 => ("Update", self.update(name)),
             _ => ("Put", json!({ "Item": self.item() })),
         };
         members["TableName"] = "tab".into();
         if self.below(4) == 0 {
-            members["ConditionExpression"] = self
-                .pick(&["attribute_exists(v)", "attribute_not_exists(p)"])
-                .into();
+            members["ConditionExpression"] = self.condition(&mut members, 2).into();
             members["ReturnValuesOnConditionCheckFailure"] = "ALL_OLD".into();
         }
         (action, members)
@@ -132,12 +225,7 @@ impl Generator {
     fn query(&self) -> Value {
         let (index, partition, sort, _) = self.pick(&SOURCES);
         let mut input = json!({ "TableName": "tab", "ScanIndexForward": self.below(2) == 0 });
-        let mut count = 0;
-        let mut value = |name: &str| {
-            count += 1;
-            input["ExpressionAttributeValues"][format!(":{count}")] = self.value(name);
-            format!(":{count}")
-        };
+        let mut value = |name: &str| Self::placeholder(&mut input, self.value(name));
         let (equal, open) = sort.split_at(self.below(sort.len() + 1));
         let mut terms: Vec<_> = partition
             .iter()
@@ -155,6 +243,9 @@ impl Generator {
         }
         if self.below(4) == 0 {
             input["Select"] = self.pick(&["ALL_ATTRIBUTES", "COUNT"]).into();
+        } else if index.is_empty() {
+            input["FilterExpression"] = self.condition(&mut input, 2).into();
+            input["ProjectionExpression"] = format!("s, {}", self.path()).into();
         }
         input
     }
@@ -229,7 +320,11 @@ impl Generator {
             ),
             _ => format!("{p} = {} AND {}", value(p), self.comparison(s, value)),
         };
-        let orders = [format!("{s} DESC"), format!("{p} DESC, {s}"), p.to_owned()];
+        let orders = [
+            format!("{s} DESC"),
+            format!("{p} DESC, {s}"),
+            format!("{p}, {s} DESC"),
+        ];
         let order = if self.below(3) == 0 {
             format!(" ORDER BY {}", self.pick(&orders))
         } else {
@@ -298,10 +393,35 @@ impl Generator {
     }
 }
 
+/// Removes the messages of errors, and sorts sets of numbers.
+fn comparable(mut value: Value) -> Value {
+    if let Some(members) = value.as_object_mut() {
+        members.retain(|name, _| !name.eq_ignore_ascii_case("message"));
+        if let Some(Value::Array(numbers)) = members.get_mut("NS") {
+            numbers.sort_by_key(Value::to_string);
+        }
+    }
+    match value {
+        Value::Array(all) => all.into_iter().map(comparable).collect(),
+        Value::Object(all) => all
+            .into_iter()
+            .map(|(name, one)| (name, comparable(one)))
+            .collect(),
+        other => other,
+    }
+}
+
 /// Sorts the items of a response by the attributes that its order leaves open.
 fn normalize(input: &Value, mut response: Value) -> Value {
     let statement = input["Statement"].as_str().unwrap_or_default();
     let has_order = statement.contains("ORDER") || input.to_string().contains("KeyCondition");
+    if input["IndexName"] == "local" {
+        // dynoxide charges a scan of a local index to the table, and nothing for fetched items.
+        response["ConsumedCapacity"].take();
+    } else if response["ScannedCount"] == 0 && input["IndexName"].is_string() {
+        // It also charges an empty read of a global index to the table.
+        response["ConsumedCapacity"] = response["ConsumedCapacity"]["CapacityUnits"].take();
+    }
     let is_of_index = input["IndexName"].is_string() || statement.contains("\".\"");
     if let Some(items) = response.get_mut("Items").and_then(Value::as_array_mut)
         && (is_of_index || !has_order)
@@ -319,6 +439,36 @@ fn normalize(input: &Value, mut response: Value) -> Value {
         response["Order"] = json!(keys);
     }
     response
+}
+
+fn is_known_difference(
+    operation: &str,
+    input: &Value,
+    ours: &Result<Value, Value>,
+    theirs: &Result<Value, Value>,
+) -> bool {
+    let has = |value: &Value, text: &str| value.to_string().contains(text);
+    match (operation, ours, theirs) {
+        // dynoxide takes 1 and 1.0 for different keys here.
+        ("BatchGetItem", Err(ours), Ok(_)) => has(ours, "duplicates") && has(input, "1.0"),
+        // Once a transaction is cancelled, it reports the deletion of a missing item as a failure too.
+        ("ExecuteTransaction", Err(ours), Err(theirs)) => {
+            ours["__type"] == theirs["__type"] && has(input, "DELETE")
+        }
+        // It checks the types of keys also in a statement that scans. Ours then match no item.
+        ("ExecuteStatement", Ok(_), Err(theirs)) if has(theirs, "data type should match") => {
+            has(input, " OR ") || has(input, " NOT ")
+        }
+        // It rejects an order by the sort key for several ranges of one partition.
+        ("ExecuteStatement", Ok(_), Err(theirs)) if has(theirs, "Must have hash key") => {
+            !has(input, " IN ")
+        }
+        // With both an invalid key and a duplicate, it reports the duplicate.
+        ("TransactWriteItems", Err(ours), Err(theirs)) => {
+            has(ours, "mismatch") && has(theirs, "multiple operations")
+        }
+        _ => false,
+    }
 }
 
 /// Reads all items of a request in small pages.
@@ -340,35 +490,37 @@ on_both_engines!(responses_are_those_of_dynoxide);
 
 async fn responses_are_those_of_dynoxide(database: &TestDatabase) {
     let server = Server::start(database).await;
-    let mut reference = Evaluator::new().unwrap();
-    reference.run("CreateTable", &table().to_string()).unwrap();
+    let reference = Reference::new();
+    reference.send("CreateTable", &table()).unwrap();
     server.call("CreateTable", table()).await;
     let count = std::env::var("HEARTH_REQUESTS").map_or(1_500, |count| count.parse().unwrap());
     let generator = Generator(SeededRandom::new(
         count + u64::from(database.options().is_some()),
     ));
-    let mut succeeded = 0;
+    let (mut succeeded, mut differences) = (0, Vec::new());
     for _ in 0..count {
         let (operation, mut input) = generator.request();
-        if !input["Statement"]
+        let is_select = input["Statement"]
             .as_str()
-            .is_some_and(|text| text.starts_with("SELECT"))
-        {
+            .is_some_and(|text| text.starts_with("SELECT"));
+        // dynoxide adds the failed statements of a batch to its capacity.
+        if !is_select && operation != "BatchExecuteStatement" {
             input["ReturnConsumedCapacity"] = "INDEXES".into();
         }
-        let expected = match reference.run(&operation, &input.to_string()) {
-            Ok(text) => Ok(normalize(&input, serde_json::from_str(&text).unwrap())),
-            Err(DynamoError::Request(error)) => {
-                Err(serde_json::from_str(&error.to_json()).unwrap())
-            }
-            Err(error) => panic!("{error}"),
-        };
-        let found = server.send(&operation, &input).await;
-        assert_eq!(
-            found.clone().map(|one| normalize(&input, one)),
-            expected,
-            "{operation} {input}"
+        let (theirs, found) = (
+            reference.send(&operation, &input),
+            server.send(&operation, &input).await,
         );
+        let [expected, normalized] = [&theirs, &found].map(|result| {
+            let result = result.clone().map(comparable).map_err(comparable);
+            result.map(|response| normalize(&input, response))
+        });
+        if normalized != expected && !is_known_difference(&operation, &input, &found, &theirs) {
+            let (ours, theirs) = (json!(found).to_string(), json!(theirs).to_string());
+            differences.push(format!(
+                "{operation} {input}\n  ours: {ours:.2000}\n  theirs: {theirs:.2000}"
+            ));
+        }
         succeeded += u64::from(found.is_ok());
         let is_paged = input["Statement"]
             .as_str()
@@ -384,6 +536,7 @@ async fn responses_are_those_of_dynoxide(database: &TestDatabase) {
             assert_eq!(paged, items, "{operation} {input}");
         }
     }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
     assert!(
         succeeded > count * 2 / 3,
         "only {succeeded} requests were valid"
@@ -399,12 +552,9 @@ async fn responses_are_those_of_dynoxide(database: &TestDatabase) {
             sizes.collect::<Value>()
         ])
     };
-    let mut expected: Value = serde_json::from_str(
-        &reference
-            .run("DescribeTable", r#"{"TableName":"tab"}"#)
-            .unwrap(),
-    )
-    .unwrap();
+    let mut expected = reference
+        .send("DescribeTable", &json!({ "TableName": "tab" }))
+        .unwrap();
     assert_eq!(
         sizes(server.call("DescribeTable", json!({})).await["Table"].take()),
         sizes(expected["Table"].take())
