@@ -277,7 +277,7 @@ impl S3Target {
         let mut actions = actions(known, &parts.method, |name| self.has(name), usual);
         let is_upload = actions.iter().any(|action| action == "s3:PutObject");
         if is_upload {
-            // These two ACLs open the object to nobody else, and AWS accepts them without a permission.
+            // These two ACLs grant no access to other accounts, so they need no extra permission.
             let needs_permission = |name: &str| {
                 let is_exempt = |value: &http::HeaderValue| {
                     name == "x-amz-acl"

@@ -15,7 +15,7 @@ use time::OffsetDateTime;
 use super::catalog::{Table, lock_name};
 use super::rows::signed;
 use super::{DynamoError, Request, Result, invalid};
-use crate::store::{Lock, Page, StoreError, Transaction, params};
+use crate::store::{FromRow, Lock, Page, StoreError, Transaction, params};
 
 /// The id of the only shard of every stream.
 const SHARD: &str = "shardId-00000000000000000001-00000001";
@@ -414,14 +414,30 @@ struct StreamRecord {
     approximate_creation_date_time: f64,
 }
 
-fn event(
-    region: &str,
-    stream: &Stream,
-    (id, created, size, text): (i64, u64, i64, String),
-) -> Result<Event> {
-    let record: Record<Box<RawValue>> = serde_json::from_str(&text)?;
+/// A row of `dynamodb_records`.
+struct RecordRow {
+    id: i64,
+    created_ms: u64,
+    stored_bytes: i64,
+    json: String,
+}
+
+impl FromRow for RecordRow {
+    fn from_row(row: Vec<crate::store::Value>) -> Result<Self, StoreError> {
+        let (id, created_ms, stored_bytes, json) = FromRow::from_row(row)?;
+        Ok(Self {
+            id,
+            created_ms,
+            stored_bytes,
+            json,
+        })
+    }
+}
+
+fn event(region: &str, stream: &Stream, row: &RecordRow) -> Result<Event> {
+    let record: Record<Box<RawValue>> = serde_json::from_str(&row.json)?;
     let mut head = json!({
-        "eventID": format!("{:x}", md5::compute(format!("{}/{id}", stream.created))),
+        "eventID": format!("{:x}", md5::compute(format!("{}/{}", stream.created, row.id))),
         "eventName": record.event,
         "eventVersion": "1.1",
         "eventSource": "aws:dynamodb",
@@ -435,10 +451,10 @@ fn event(
         keys: record.keys,
         new_image: record.new,
         old_image: record.old,
-        sequence_number: sequence_number(id),
-        size_bytes: size - signed(ROW_BYTES),
+        sequence_number: sequence_number(row.id),
+        size_bytes: row.stored_bytes - signed(ROW_BYTES),
         stream_view_type: stream.view_type.clone(),
-        approximate_creation_date_time: (created / 1_000) as f64,
+        approximate_creation_date_time: (row.created_ms / 1_000) as f64,
     };
     Ok(Event { head, dynamodb })
 }
@@ -481,7 +497,7 @@ pub(super) async fn records(request: Arc<Request>, input: GetRecordsInput) -> Re
     store.barrier(owner, lock_name(&table.name)).await?;
     let region = request.tables.scope.region.clone();
     let read = store.read(owner, move |tx| {
-        let (rows, is_cut) = tx.page::<(i64, u64, i64, String)>(Page {
+        let (rows, is_cut) = tx.page::<RecordRow>(Page {
             columns: "id, created, size, record",
             size: "size",
             source: "FROM dynamodb_records WHERE container = $1 AND id > $2 AND id <= $3 ORDER BY id",
@@ -491,10 +507,10 @@ pub(super) async fn records(request: Arc<Request>, input: GetRecordsInput) -> Re
         })?;
         let next = Position {
             arn: position.arn.clone(),
-            after: rows.last().filter(|_| is_cut).map_or(last, |row| row.0),
+            after: rows.last().filter(|_| is_cut).map_or(last, |row| row.id),
         };
         Ok(serde_json::to_string(&GetRecordsResponse {
-            records: rows.into_iter().map(|row| event(&region, &stream, row)).collect::<Result<_>>()?,
+            records: rows.iter().map(|row| event(&region, &stream, row)).collect::<Result<_>>()?,
             next_shard_iterator: Some(next.encode()?),
         })?)
     });
