@@ -2,9 +2,11 @@
 //! any number of servers (ADR 72). Code above this module does not know which one it has.
 //! - `transaction` is what the services use, and `value` has its parameters and rows.
 //! - `schema` describes the tables. `sqlite` and `postgres` are the engines.
+//! - `batch` lets SQLite's writes share a commit.
 //! - `usage` counts items and bytes, and `changes` wakes the readers of streams.
 //! - `restore` prepares a store for a backup's rows, and keeps it from being served until the end.
 
+mod batch;
 mod changes;
 mod copies;
 mod postgres;
@@ -29,11 +31,12 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
+use self::batch::WriteQueue;
 use self::changes::Changes;
 use self::postgres::Postgres;
 pub use self::postgres::PostgresOptions;
 use self::sqlite::Sqlite;
-use self::transaction::{Access, Session};
+use self::transaction::{Access, Effects, Session};
 pub(crate) use self::transaction::{Lock, Page, Transaction};
 pub(crate) use self::value::{FromRow, ToValue, Value, params};
 use crate::space::Space;
@@ -134,6 +137,8 @@ struct Inner {
     /// wait behind commits.
     readers: Slots,
     writers: Slots,
+    /// The writes that have their turn, if the engine is SQLite.
+    writes: WriteQueue,
     space: Space,
     changes: Changes,
     /// The error of the last periodic check, if it failed.
@@ -171,7 +176,7 @@ impl Store {
         let (sqlite, id) = Sqlite::open(dir, &identity, space.clone(), node_env)?;
         let connections = Connections {
             readers: sqlite::READERS,
-            writers: 1,
+            writers: batch::WRITES_MAX,
         };
         let engine = Engine::Sqlite(sqlite);
         Ok(Self::new(
@@ -219,6 +224,7 @@ impl Store {
             scope,
             readers: Slots::new(connections.readers),
             writers: Slots::new(connections.writers),
+            writes: WriteQueue::default(),
             space,
             changes: Changes::default(),
             problem: watch::Sender::new(None),
@@ -268,8 +274,8 @@ impl Store {
     /// commits unless `work` fails, and continues if the future is dropped.
     ///
     /// Each statement sees the latest commits, so take [`Transaction::lock`] before reading what a
-    /// write depends on. `work` runs again if the connection is lost before the commit, so it must
-    /// have no other effect. It must not wait for a client.
+    /// write depends on. `work` runs again if the connection is lost before the commit, or if a
+    /// shared commit fails, so it must have no other effect. It must not wait for a client.
     pub(crate) async fn write<T, E>(
         &self,
         owner: &str,
@@ -367,6 +373,9 @@ impl Store {
                 let busy = StoreError::Unavailable("all its connections are busy".to_owned());
                 return Err(self.0.problem.borrow().clone().unwrap_or(busy).into());
             };
+            if access == Access::Write && self.has_one_writer() {
+                return self.write_in_batch(owner, turn, work).await;
+            }
             let store = self.clone();
             let attempt = blocking::run(move || {
                 let _turn = turn;
@@ -403,9 +412,7 @@ impl Store {
         let result = work(&tx);
         match tx.finish(result.is_ok()) {
             Ok(effects) => {
-                for (owner, bytes) in effects.bytes_by_owner() {
-                    self.0.space.record(owner, bytes);
-                }
+                self.record_bytes(&effects, 1);
                 self.0.changes.publish(effects.topics);
                 (result, false)
             }

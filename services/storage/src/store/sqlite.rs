@@ -102,6 +102,8 @@ impl Sqlite {
         }
         writer.pragma_update(None, "journal_mode", "WAL")?;
         writer.pragma_update(None, "synchronous", "FULL")?;
+        // The journal of a savepoint would otherwise spill into a temporary directory.
+        writer.pragma_update(None, "temp_store", "MEMORY")?;
         let found = read_identity(&writer)?;
         identity.check(found.as_ref())?;
         if found.is_none() {

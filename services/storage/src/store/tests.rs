@@ -49,7 +49,8 @@ async fn writes_and_their_usage_commit_together_or_not_at_all(database: &TestDat
         .1
         .unwrap();
     assert_eq!(stores[0].read("red", read_counter).await, Ok(20));
-    assert_eq!(stores[1].usage_report().await.unwrap(), r#"{"red":200}"#);
+    stores[1].refresh_usage().await.unwrap();
+    assert_eq!(stores[1].space().usage(), [("red".to_owned(), 200)].into());
     stores[0]
         .write("red", move |tx| tx.uncount(&resource()))
         .await
@@ -63,6 +64,41 @@ async fn writes_and_their_usage_commit_together_or_not_at_all(database: &TestDat
         tx.first("SELECT count(*) FROM usage", params![])
     });
     assert_eq!(rows.await, Ok(Some((0_i64,))));
+}
+
+/// A slow write holds the writer, so that the others share the next commit.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_aborts_a_shared_commit_fails_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let node_env = NodeEnv::system();
+    let store = Store::open_embedded(dir.path(), StoreIdentity::default(), &node_env);
+    let store = store.await.unwrap();
+    let (resume, is_resumed) = std::sync::mpsc::channel();
+    let slow = store.write("red", move |_| is_resumed.recv().map_err(super::internal));
+    let write = |number: usize| {
+        store.write("red", move |tx| {
+            increment(tx)?;
+            let name = "test/r".to_owned();
+            let owner = "red".to_owned();
+            tx.count(&Resource { name, owner }, 1, 10);
+            match number {
+                // SQLite does the same if the disk is full.
+                3 => tx.execute(
+                    "INSERT OR ROLLBACK INTO schedule VALUES ('counter', 0)",
+                    params![],
+                ),
+                5 => panic!("on purpose"),
+                _ => Ok(()),
+            }
+        })
+    };
+    let resumed = async { (0..3).for_each(|_| resume.send(()).unwrap()) };
+    let (slow, results, ()) = futures::join!(slow, join_all((0..8).map(write)), resumed);
+    assert_eq!(slow, Ok(()));
+    let failed = (0..8).filter(|number| results[*number].is_err());
+    assert_eq!(failed.collect::<Vec<_>>(), [3, 5]);
+    assert_eq!(store.read("red", read_counter).await, Ok(6));
+    assert_eq!(store.space().usage(), [("red".to_owned(), 60)].into());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
