@@ -97,6 +97,7 @@ def test_gateways_share_the_data_and_survive_a_crash_of_the_node(cluster):
         FunctionName="recorder", EventSourceArn=stream, StartingPosition="TRIM_HORIZON"
     )
     s3.put_object(Bucket="seen", Key="a/../b", Body=b"plain text " * 100)
+    s3.put_object(Bucket="seen", Key="large", Body=b"plain text " * 10_000)
     db.put_item(TableName="seen", Item={"id": {"S": "a"}})
     kinesis.put_record(StreamName="seen", PartitionKey="k", Data=b"before")
     until(lambda: s3.head_object(Bucket="seen", Key="before"), "the function gets a record")

@@ -149,6 +149,9 @@ impl Contents {
         let runtime = Handle::current();
         let exported = for_each_file(tx, &mut |file| {
             let (name, size) = (file.name.as_str(), encryption::stored_size(file.size));
+            if let Some(data) = self.read_inline(tx, name, file.size)? {
+                return Ok(each(name, data.len() as u64, &mut &data[..])?);
+            }
             if let Place::Directory(dir) = &self.place {
                 let mut opened = File::open(dir.join(name))?;
                 return Ok(each(name, opened.metadata()?.len(), &mut opened)?);

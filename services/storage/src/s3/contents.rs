@@ -1,8 +1,9 @@
 //! The place that stores the encrypted files of objects and parts: a directory, rows of the
 //! database, or an S3 server. The last two can be shared by servers, and store a file in chunks.
 //!
-//! A file has a unique name and is never modified. In the database, a file with one chunk is
-//! inline: it is written, read and deleted in the same transaction as the row that references it.
+//! A file has a unique name and is never modified. A small file is inline: it is a row that is
+//! written, read and deleted in the same transaction as the row that references it. In the database
+//! that is each file with one chunk. Beside a directory it is each new file of a few kilobytes.
 
 use std::fs::{self, File};
 use std::io;
@@ -10,6 +11,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,7 +20,7 @@ use hearth_node::slots::{Slot, Slots};
 use hearth_node::{NodeEnv, blocking};
 use object_store::path::Path as ObjectPath;
 use object_store::{ObjectStore, ObjectStoreExt as _};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::OnceCell;
 use tracing::warn;
 
@@ -34,6 +36,10 @@ const CHUNK_BYTES: u64 = 1 << 20;
 pub(super) const STORED_CHUNK_BYTES: u64 = encryption::stored_size(CHUNK_BYTES);
 /// The plaintext size of one read or write in a directory.
 const DIRECTORY_PIECE_BYTES: u64 = 256 << 10;
+/// The largest inline file beside a directory. A file of its own would need two more syncs.
+const DIRECTORY_INLINE_BYTES: u64 = 32 << 10;
+/// The threads that read, write or encrypt files at a time. A gateway needs the others.
+const THREADS: usize = 64;
 /// The chunks that one server writes at a time. In the database they delay all other commits.
 const DATABASE_WRITES: usize = 4;
 const SERVER_WRITES: usize = 32;
@@ -74,7 +80,10 @@ pub(crate) struct Contents {
     /// A reader holds this lock from before its snapshot until it has opened its file. A deletion
     /// in a directory waits for these readers.
     pub(super) opening: Arc<RwLock<()>>,
+    /// The largest plaintext of a new inline file. `None` if the place has no such files.
+    pub(super) inline_max_bytes: Option<u64>,
     writes: Slots,
+    threads: Slots,
     prefix: Arc<OnceCell<String>>,
 }
 
@@ -84,8 +93,8 @@ pub(super) struct Draft {
     contents: Contents,
     pub(super) name: String,
     owner: String,
-    /// The open file in a directory.
-    file: Option<Arc<File>>,
+    /// The file in a directory, from its first piece on.
+    file: Option<Arc<DraftPath>>,
     /// Set once the garbage table has the file.
     active: Option<ActiveFile>,
     /// The only chunk of an inline file.
@@ -93,6 +102,22 @@ pub(super) struct Draft {
     written: u64,
     /// Whether a row may reference the file.
     pub(super) is_kept: bool,
+}
+
+/// The file of a draft in a directory. A write may outlive its draft, so the last of both deletes it.
+#[derive(Debug)]
+struct DraftPath {
+    path: PathBuf,
+    file: Mutex<Option<File>>,
+    is_kept: AtomicBool,
+}
+
+impl Drop for DraftPath {
+    fn drop(&mut self) {
+        if self.file.get_mut().is_some() && !*self.is_kept.get_mut() {
+            remove(&self.path);
+        }
+    }
 }
 
 /// A file that stays readable until this is dropped, also if its object is deleted.
@@ -165,6 +190,11 @@ impl Contents {
             }
         };
         Ok(Self {
+            inline_max_bytes: match place {
+                Place::Directory(_) => Some(DIRECTORY_INLINE_BYTES),
+                Place::Database => Some(CHUNK_BYTES),
+                Place::Server(_) => None,
+            },
             place,
             description: description.into(),
             store,
@@ -172,6 +202,7 @@ impl Contents {
             local: Arc::default(),
             opening: Arc::default(),
             writes: Slots::new(writes),
+            threads: Slots::new(THREADS),
             prefix: Arc::default(),
         })
     }
@@ -232,28 +263,52 @@ impl Contents {
         }
     }
 
-    /// Whether a file with this plaintext size is inline.
-    pub(super) fn is_inline(&self, size: u64) -> bool {
-        matches!(self.place, Place::Database) && size <= CHUNK_BYTES
+    /// Whether a file with this plaintext size may be inline. Earlier builds and restores write all
+    /// files to a directory.
+    pub(super) fn may_be_inline(&self, size: u64) -> bool {
+        self.inline_max_bytes.is_some_and(|max| size <= max)
     }
 
-    /// Starts a file. This function blocks.
-    pub(super) fn draft(&self, owner: String) -> io::Result<Draft> {
-        let name = encryption::new_name(&self.node_env.random);
-        let file = match &self.place {
-            Place::Directory(dir) => Some(Arc::new(File::create_new(dir.join(&name))?)),
-            _ => None,
-        };
-        Ok(Draft {
+    /// Returns the encrypted bytes of a file, if it is inline. `size` is that of its plaintext.
+    pub(super) fn read_inline(
+        &self,
+        tx: &Transaction<'_>,
+        name: &str,
+        size: u64,
+    ) -> Result<Option<Vec<u8>>, StoreError> {
+        if !self.may_be_inline(size) {
+            return Ok(None);
+        }
+        let sql = "SELECT data FROM s3_chunks WHERE file = $1 AND number = 0";
+        Ok(tx.first(sql, params![name])?.map(|(data,)| data))
+    }
+
+    /// Does blocking work on a file, in the turn of the account `owner`.
+    pub(super) async fn on_thread<T: Send + 'static>(
+        &self,
+        owner: &str,
+        work: impl FnOnce() -> Result<T, RequestError> + Send + 'static,
+    ) -> Result<T, RequestError> {
+        let turn = self.threads.acquire(owner).await;
+        let done = blocking::run(move || {
+            let _turn = turn;
+            work()
+        });
+        done.await?
+    }
+
+    /// Starts a file.
+    pub(super) fn draft(&self, owner: String) -> Draft {
+        Draft {
             contents: self.clone(),
-            name,
+            name: encryption::new_name(&self.node_env.random),
             owner,
-            file,
+            file: None,
             active: None,
             inline: None,
             written: 0,
             is_kept: false,
-        })
+        }
     }
 
     /// Does a write that may be applied twice, so that an upload survives a failover.
@@ -294,14 +349,14 @@ impl Contents {
         name: &str,
         size: u64,
     ) -> Result<OpenFile, RequestError> {
+        if let Some(data) = self.read_inline(tx, name, size)? {
+            return Ok(OpenFile::Inline(data));
+        }
         Ok(match &self.place {
             Place::Directory(dir) => OpenFile::Local {
                 path: dir.join(name),
                 _guard: ActiveFile::new(&self.local, name),
             },
-            _ if self.is_inline(size) => {
-                OpenFile::Inline(read_chunk(tx, name, 0, &(0..STORED_CHUNK_BYTES))?)
-            }
             _ => OpenFile::Shared(ActiveFile::new(&self.local, name)),
         })
     }
@@ -330,14 +385,14 @@ impl Contents {
         match &self.place {
             Place::Directory(dir) => {
                 let (path, contents) = (dir.join(&name), self.clone());
-                let removed = blocking::run(move || {
+                let remove = move || {
                     drop(contents.opening.write());
-                    contents.local.remove(&name, path)
-                });
-                match removed.await? {
-                    Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
-                    _ => Ok(()),
-                }
+                    match contents.local.remove(&name, path) {
+                        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
+                        _ => Ok(()),
+                    }
+                };
+                self.on_thread(BACKGROUND, remove).await
             }
             Place::Database => {
                 let delete = move |tx: &Transaction<'_>| {
@@ -384,9 +439,27 @@ impl Draft {
     ) -> Result<(), RequestError> {
         let mut offset = self.written;
         self.written += pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
-        if let (Some(file), Place::Directory(dir)) = (&self.file, &self.contents.place) {
-            let (file, dir) = (Arc::clone(file), dir.clone());
-            let written = blocking::run(move || {
+        let inline_max = self.contents.inline_max_bytes.map(encryption::stored_size);
+        if is_last && offset == 0 && inline_max.is_some_and(|max| self.written <= max) {
+            self.inline = Some(pieces.pop().unwrap_or_default().into());
+            return Ok(());
+        }
+
+        if let Place::Directory(dir) = &self.contents.place {
+            let file = self.file.get_or_insert_with(|| {
+                Arc::new(DraftPath {
+                    path: dir.join(&self.name),
+                    file: Mutex::default(),
+                    is_kept: AtomicBool::new(false),
+                })
+            });
+            let (target, dir) = (Arc::clone(file), dir.clone());
+            let write = move || {
+                let mut opened = target.file.lock();
+                let file = match &mut *opened {
+                    Some(file) => file,
+                    none => none.insert(File::create_new(&target.path)?),
+                };
                 for piece in pieces {
                     file.write_all_at(&piece, offset)?;
                     offset += piece.len() as u64;
@@ -395,15 +468,11 @@ impl Draft {
                     file.sync_all()?;
                     File::open(dir)?.sync_all()?;
                 }
-                Ok::<_, io::Error>(())
-            });
-            return Ok(written.await??);
+                Ok(())
+            };
+            return self.contents.on_thread(&self.owner, write).await;
         }
-        let is_database = matches!(self.contents.place, Place::Database);
-        if is_database && is_last && self.written <= STORED_CHUNK_BYTES {
-            self.inline = pieces.pop().map(Bytes::from);
-            return Ok(());
-        }
+
         for piece in pieces {
             if self.active.is_none() {
                 let (name, due) = (self.name.clone(), self.contents.due());
@@ -432,12 +501,9 @@ impl Draft {
 
 impl Drop for Draft {
     fn drop(&mut self) {
-        if self.is_kept {
-            return;
-        }
-        if let Place::Directory(dir) = &self.contents.place {
-            remove(&dir.join(&self.name));
-        } else if self.active.is_some() {
+        if let Some(file) = &self.file {
+            file.is_kept.store(self.is_kept, Ordering::Relaxed);
+        } else if !self.is_kept && self.active.is_some() {
             self.contents.local.abandon(&self.name);
         }
     }

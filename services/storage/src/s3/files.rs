@@ -12,7 +12,6 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
-use hearth_node::blocking;
 use s3s::checksum::ChecksumHasher;
 use s3s::dto::{Checksum, ChecksumType, StreamingBlob};
 use s3s::stream::ByteStream as _;
@@ -31,6 +30,8 @@ use crate::store::Transaction;
 /// The largest object and the largest part. Source:
 /// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>
 const FILE_MAX_BYTES: u64 = 5 << 30;
+/// Up to this size, encrypting and hashing cost less than passing the work to another thread.
+const LIGHT_BYTES: usize = 16 << 10;
 /// The number of pieces of a file that are read ahead.
 const PIECES_AHEAD: usize = 2;
 
@@ -158,7 +159,9 @@ impl FileReader {
                 .read_shared(&self.owner, &file.name, stored.clone());
             encrypted = read.await?;
         }
-        let decrypted = blocking::run(move || {
+        let (contents, owner) = (self.contents.clone(), self.owner.clone());
+        let is_light = self.is_light();
+        let decrypt = move || {
             let range = encryption::length(stored.start)?..encryption::length(stored.end)?;
             match &self.file {
                 OpenFile::Local { path, .. } => {
@@ -166,20 +169,32 @@ impl FileReader {
                     File::open(path)?.read_exact_at(&mut encrypted, stored.start)?;
                 }
                 OpenFile::Inline(chunk) => {
-                    let bytes = chunk.get(range).ok_or(io::ErrorKind::UnexpectedEof)?;
+                    let bytes = chunk
+                        .get(range)
+                        .ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
                     encrypted.extend_from_slice(bytes);
                 }
                 OpenFile::Shared(_) => {}
             }
-            self.decryptor.decrypt(start, end, encrypted)
-        });
-        Ok(Bytes::from(decrypted.await??))
+            Ok(Bytes::from(self.decryptor.decrypt(start, end, encrypted)?))
+        };
+        if is_light {
+            return decrypt();
+        }
+        contents.on_thread(&owner, decrypt).await
+    }
+
+    fn is_light(&self) -> bool {
+        matches!(&self.file, OpenFile::Inline(chunk) if chunk.len() <= LIGHT_BYTES)
     }
 
     /// Returns a range of the plaintext.
     fn pieces(self, range: Range<u64>) -> PieceStream {
         let (size, reader) = (self.contents.piece_bytes(), Arc::new(self));
         let Range { start, end } = range;
+        if reader.is_light() {
+            return stream::once(reader.read(start, end)).boxed();
+        }
         let pieces = stream::iter(start / size..end.div_ceil(size)).map(move |piece| {
             let read =
                 Arc::clone(&reader).read(start.max(piece * size), end.min((piece + 1) * size));
@@ -306,35 +321,37 @@ impl FileStore {
         let piece_bytes = self.contents.piece_bytes();
         let plain_bytes = encryption::length(piece_bytes)?;
         let stored_bytes = encryption::length(encryption::stored_size(piece_bytes))?;
-        let (contents, owner) = (self.contents.clone(), turn_owner());
-        let started = blocking::run(move || {
-            let mut reservation = new.reservation;
-            // A declared length is only checked. Reserving it would let a client hold space
-            // without sending anything.
-            reservation.check(new.length)?;
-            let _unwritten = reservation.grow(BLOCK_BYTES)?;
-            let draft = contents.draft(owner)?;
-            let encoder = FileEncoder {
-                sealer: FileEncryptor::new(&draft.name, &new.secret)?,
-                md5: md5::Context::new(),
-                sums,
-                size: 0,
-                reservation,
-            };
-            Ok::<_, RequestError>((draft, Box::new(encoder)))
+        let (contents, owner) = (&self.contents, &turn_owner());
+
+        // A declared length is only checked. Reserving it would let a client hold space without
+        // sending anything.
+        let mut reservation = new.reservation;
+        reservation.check(new.length)?;
+        drop(reservation.grow(BLOCK_BYTES)?);
+        let mut draft = contents.draft(owner.clone());
+        let mut encoder = Box::new(FileEncoder {
+            sealer: FileEncryptor::new(&draft.name, &new.secret)?,
+            md5: md5::Context::new(),
+            sums,
+            size: 0,
+            reservation,
         });
-        let (started, content) = tokio::join!(started, read_piece(body, plain_bytes));
-        let ((mut draft, mut encoder), mut content) = (started??, content?);
+
+        let mut content = read_piece(body, plain_bytes).await?;
         loop {
-            let is_last = content.len() < plain_bytes;
-            let encoded = blocking::run(move || {
+            let (is_last, is_light) = (content.len() < plain_bytes, content.len() <= LIGHT_BYTES);
+            let encode = move || {
                 let unwritten = encoder.add(&content, is_last)?;
                 let pieces = encoder.sealer.take_pieces(stored_bytes);
-                Ok::<_, RequestError>((encoder, pieces, unwritten))
-            });
+                Ok((encoder, pieces, unwritten))
+            };
             let target = &mut draft;
             let storing = async move {
-                let (encoder, pieces, _unwritten) = encoded.await??;
+                let (encoder, pieces, _unwritten) = if is_light {
+                    encode()?
+                } else {
+                    contents.on_thread(owner, encode).await?
+                };
                 target.append(pieces, is_last).await?;
                 Ok::<_, RequestError>(encoder)
             };
@@ -346,6 +363,7 @@ impl FileStore {
             let (stored, next) = tokio::join!(storing, read_piece(body, plain_bytes));
             (encoder, content) = (stored?, next?);
         }
+
         let FileEncoder {
             md5,
             sums,

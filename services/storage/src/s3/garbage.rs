@@ -177,20 +177,28 @@ impl Contents {
         tx: &Transaction<'_>,
         files: Vec<FileRef>,
     ) -> Result<Vec<String>, StoreError> {
+        let mut stored = Vec::new();
+        for FileRef { name, size } in files {
+            let sql = "DELETE FROM s3_chunks WHERE file = $1";
+            let was_inline = match self.place {
+                _ if !self.may_be_inline(size) => false,
+                Place::Directory(_) => {
+                    let sql = format!("{sql} RETURNING number");
+                    !tx.modify::<(i64,)>(&sql, params![name])?.is_empty()
+                }
+                _ => tx.execute(sql, params![name]).map(|()| true)?,
+            };
+            stored.extend((!was_inline).then_some(name));
+        }
+
         let mut due = self.due();
-        if matches!(self.place, Place::Directory(_)) && !files.is_empty() {
+        if matches!(self.place, Place::Directory(_)) && !stored.is_empty() {
             if !is_held(tx, self.node_env.clock.unix_ms())? {
-                return Ok(files.into_iter().map(|file| file.name).collect());
+                return Ok(stored);
             }
             due = 0;
         }
-        for file in files {
-            if self.is_inline(file.size) {
-                tx.execute("DELETE FROM s3_chunks WHERE file = $1", params![file.name])?;
-            } else {
-                add(tx, &file.name, due)?;
-            }
-        }
+        stored.iter().try_for_each(|name| add(tx, name, due))?;
         Ok(Vec::new())
     }
 

@@ -36,6 +36,7 @@ on_both_engines!(
     files_in_a_directory_live_as_long_as_their_objects,
     a_body_of_unknown_length_stops_at_the_quota_also_after_a_restart,
     the_parts_of_a_deleted_object_stay_for_its_download,
+    small_objects_are_rows_beside_the_files_of_earlier_builds,
     usage_equals_a_recount,
     two_servers_share_the_database,
     two_servers_share_an_object_server,
@@ -51,11 +52,33 @@ async fn try_open(contents: Contents) -> Result<BucketStore, RequestError> {
     BucketStore::open(contents, vault, REGION.to_owned(), ACCOUNT.to_owned()).await
 }
 
-/// Starts a server whose contents are in a directory.
+/// Starts a server whose contents are all in a directory, as with earlier builds.
 async fn open(database: &TestDatabase) -> Arc<BucketStore> {
     let place = ContentOptions::Directory(database.dir().join("objects"));
     let store = database.open(&NodeEnv::system()).await;
-    Arc::new(try_open(contents(place, store)).await.unwrap())
+    let mut contents = contents(place, store);
+    contents.inline_max_bytes = None;
+    Arc::new(try_open(contents).await.unwrap())
+}
+
+async fn small_objects_are_rows_beside_the_files_of_earlier_builds(database: &TestDatabase) {
+    let earlier = with_bucket(database).await;
+    put(&earlier, "old", "in a file").await.unwrap();
+    let place = ContentOptions::Directory(database.dir().join("objects"));
+    let contents = contents(place, earlier.database.clone());
+    let store = &Arc::new(try_open(contents).await.unwrap());
+    let (largest, larger) = (pattern(32 << 10), pattern((32 << 10) + 1));
+    let all = [("empty", ""), ("largest", &largest), ("larger", &larger)];
+    for (key, content) in all {
+        put(store, key, content).await.unwrap();
+    }
+    let rows = || number(store, "SELECT count(*) FROM s3_chunks");
+    assert_eq!((files(database), rows().await), (2, 2));
+    for (key, content) in all.into_iter().chain([("old", "in a file")]) {
+        assert!(read(store, key).await == content.as_bytes(), "{key}");
+        delete(store, key, None).await;
+    }
+    assert_eq!((files(database), rows().await), (0, 0));
 }
 
 async fn create_bucket(store: &Arc<BucketStore>) {
@@ -542,6 +565,9 @@ async fn an_object_server_that_is_down_is_a_problem(database: &TestDatabase) {
 
 async fn start_shared(store: Store, place: Place) -> Arc<BucketStore> {
     let mut shared = contents(ContentOptions::Database, store);
+    if matches!(place, Place::Server(_)) {
+        shared.inline_max_bytes = None;
+    }
     shared.place = place;
     Arc::new(try_open(shared).await.unwrap())
 }
