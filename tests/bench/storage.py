@@ -255,6 +255,34 @@ def write_rates(store):
     return report.table(["connections", "PutItem a second", "plain SQL a second", "ratio (aim: 0.5)"], rows)
 
 
+def cpu_costs(store, proxy):
+    """The CPU time of all of Hearth's processes and of the database, beside that of nginx for a forwarded request."""
+    text = lambda size: random.randbytes(size // 2).hex()
+    some = lambda: random.randrange(FEW)
+    put_item = lambda n: store.dynamodb("PutItem", TableName="data", Item={**key(n), "text": {"S": text(1_000)}})
+    store.fill("items of 1 kB", range(FEW), put_item)
+    store.fill("objects of 1 kB", range(FEW), lambda n: store.s3("PUT", f"/read/{n}", random.randbytes(1_000)))
+    makers = {
+        ("GetItem", 10): lambda: store.dynamodb("GetItem", TableName="data", Key=key(some())),
+        ("PutItem", 13): lambda: put_item(some()),
+        ("GetObject", 10): lambda: store.s3("GET", f"/read/{some()}"),
+        ("PutObject of 4 kB", 25): lambda: store.s3("PUT", f"/written/{some()}", random.randbytes(4_000)),
+    }
+    hearth = servers.Server("", "", "", None, [store.cluster.process.pid, *store.pids()])
+    cases = {name: (hearth, functools.partial(sample, make), 32) for name, make in makers.items()}
+    cases["nginx"] = (proxy, lambda: [proxy.request(json.dumps(text(1_000)).encode())], 32)
+    rounds = measure.all_rounds("CPU time", cases, 2, measure.ROUNDS)
+
+    rows = []
+    for name, goal in makers:
+        own = measure.medians([checked(one) for one in rounds[name, goal]])
+        ratio = statistics.median(
+            one["cpu"] / other["platform"] for one, other in zip(rounds[name, goal], rounds["nginx"], strict=True)
+        )
+        rows.append([name, f"{own['rate']:,.0f}", f"{own['cpu']:.0f}", f"{ratio:.1f}", str(goal)])
+    return report.table(["1 kB, 32 connections", "a second", "CPU time, µs", "/ nginx", "goal for SQLite"], rows)
+
+
 def idle(store, seconds=10):
     time.sleep(seconds)
     before = load.cpu_us(store.pids())
@@ -274,6 +302,7 @@ if __name__ == "__main__":
         small = Store(started, FEW, FEW)
         for measured in (idle, write_rates):
             print(measured(small), end="\n\n", flush=True)
+        print(cpu_costs(Store(started, FEW, 0), started.proxy()), end="\n\n", flush=True)
         large = Store(started, ITEMS, OBJECTS)
         print(growth(small, large), end="\n\n", flush=True)
         print(neighbors(large))
