@@ -21,7 +21,7 @@ SERVICE_TESTS = {
     "cloudcontrol": ["cloudformation/test_cloudcontrol.py"],
     "cloudtrail": ["accounts/test_accounts.py", "iam/test_single_sign_on.py"],
     "cognito-idp": ["cognito"],
-    "dynamodb": ["storage", "accounts", "gateway/test_request_limits.py"],
+    "dynamodb": ["storage", "accounts", "iam/test_permission_sweep.py", "gateway/test_request_limits.py"],
     "ec2": ["sandbox/test_vpc.py"],
     "ecr": ["lambda/test_images.py"],
     "firehose": ["events/test_targets.py"],

@@ -102,7 +102,7 @@ upgrade_tests() {
       unavailable "This suite needs HEARTH_OLD=file: the executable of the last release."
     skipped "mixed versions: there is no release before $VERSION, so the executable replaced itself"
   fi
-  HEARTH_OLD=${HEARTH_OLD:-$HEARTH} pytest -s tests/e2e/cluster/test_upgrade.py
+  HEARTH_OLD=${HEARTH_OLD:-$HEARTH} pytest -s tests/e2e/cluster/test_upgrade.py tests/e2e/storage/test_mixed_releases.py
 }
 
 # Builds a part of the release into SCRATCH. The executable of a debug build loses its symbols, which would only be copied around.

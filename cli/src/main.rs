@@ -64,11 +64,7 @@ fn main() -> ExitCode {
         return fail(&anyhow::Error::new(error).context("restarting with malloc's settings"));
     }
     keep_freed_memory();
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    if matches!(command, Command::Storage(_) | Command::UpStorage) {
-        builder.thread_stack_size(hearth_storage::limits::STACK_BYTES);
-    }
-    let runtime = match builder.enable_all().build() {
+    let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => {
             return fail(&anyhow::Error::new(error).context("starting the async runtime"));

@@ -170,8 +170,6 @@ pub(crate) async fn storage(args: RoleArgs) -> anyhow::Result<()> {
         let binding = StoreBinding::fetch(&options).await?;
         let keys = hearth_storage::node::NodeKeys {
             cluster_key: cluster_key::for_storage(&options).await?,
-            access_key_id: hearth_gateway::EMBEDDED_ACCESS_KEY_ID.to_owned(),
-            secret_access_key: config::Secret(hearth_gateway::STORAGE_NODE_SIGNING_KEY.to_owned()),
             store_id: binding.expected.clone(),
         };
         let node = hearth_storage::node::start(&options, keys, &binding.net(), &node_env).await;

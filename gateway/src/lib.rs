@@ -40,7 +40,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use hearth_aws_client::{Service, Services};
+use hearth_aws_client::Services;
 use hearth_ce::Billing;
 pub use hearth_cloudformation::compatibility::{Finding, Verdict};
 use hearth_core::ids::{AccountId, NodeId};
@@ -83,8 +83,7 @@ use crate::http::discovery::Discovery;
 use crate::http::metrics::Metrics;
 use crate::iam::Iam;
 pub use crate::options::{Auth, DnsOptions, IamOptions, Options, OptionsError};
-pub use crate::proxy_host::EMBEDDED_ACCESS_KEY_ID;
-pub use crate::storage::{STORAGE_NODE_SIGNING_KEY, StorageOptions};
+pub use crate::storage::StorageOptions;
 
 /// The extra time that tasks get after the grace period for requests in flight.
 const SHUTDOWN_SLACK: Duration = Duration::from_secs(5);
@@ -189,9 +188,8 @@ impl Gateway {
 
 /// Starts a gateway. Its ports are open when this returns. The gateway is ready (`/readyz`) when it
 /// has the catalog, and reaches a worker if the cluster has any.
-pub async fn start(mut options: Options, node_env: NodeEnv) -> Result<Gateway, StartError> {
+pub async fn start(options: Options, node_env: NodeEnv) -> Result<Gateway, StartError> {
     options.validate().map_err(StartError::Options)?;
-    let on_storage_node = options.storage.fill(&mut options.endpoints);
     if options.auth == Auth::Any {
         warn!(
             "AUTHENTICATION IS OFF (auth = \"any\"): everyone who reaches {} owns every account",
@@ -222,7 +220,6 @@ pub async fn start(mut options: Options, node_env: NodeEnv) -> Result<Gateway, S
         shutdown: &shutdown,
         metrics: &node_metrics,
         endpoint: &endpoint,
-        on_storage_node: &on_storage_node,
     };
     let (app, routing) = assemble(&options, node)?;
     let grpc = grpc::routes(&app, &shutdown).await;
@@ -292,8 +289,6 @@ struct Node<'a> {
     shutdown: &'a Shutdown,
     metrics: &'a hearth_node::metrics::Metrics,
     endpoint: &'a Arc<PublicEndpoint>,
-    /// The services whose server is the cluster's storage node.
-    on_storage_node: &'a [Service],
 }
 
 fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), StartError> {
@@ -329,7 +324,7 @@ fn assemble(options: &Options, node: Node<'_>) -> Result<(Arc<App>, Routing), St
     let (iam, token_issuer) = iam(options, node.cluster_key, node_env, &table.mirror);
     let mut clients = Services::new(&options.endpoints, &options.region, root.as_str(), node_env)
         .map_err(StartError::Services)?;
-    storage::connect(&mut clients, node.on_storage_node, options, node.tls);
+    storage::connect(&mut clients, options, node.tls).map_err(StartError::Options)?;
     let feeding = EventsConfig {
         options: &options.events,
         control_timeout: options.control_timeout.0,

@@ -424,6 +424,8 @@ max_in_flight = 1000
 [storage]
 # Its host:port, such as "10.0.0.1:7600". Default "": the cluster has none.
 address = ""
+# Bearer token of the storage process of `hearth up`, which sets it. Default "": the address is a storage node's, with TLS.
+token = ""
 
 "#,
     hearth_aws_client::endpoints_sample!(),
@@ -479,6 +481,9 @@ pub enum OptionsError {
     /// `storage.address` is invalid.
     #[error("storage.address: {0:?} is not host:port")]
     Storage(String),
+    /// `storage.token` is invalid, or would be sent to another machine without TLS.
+    #[error("storage.token must be printable ASCII, and needs a storage.address on loopback")]
+    StorageToken,
     /// Signatures cannot be checked without a secret.
     #[error("auth = \"sigv4\" needs access_key_id and secret_access_key")]
     NoCredentials,
@@ -623,9 +628,7 @@ impl Options {
         self.console
             .validate(url.as_ref())
             .map_err(OptionsError::Console)?;
-        if !self.storage.is_valid() {
-            return Err(OptionsError::Storage(self.storage.address.clone()));
-        }
+        self.storage.validate()?;
         self.endpoints.validate().map_err(OptionsError::Endpoints)?;
         self.registries
             .validate()

@@ -11,12 +11,10 @@ use hearth_node::NodeEnv;
 use hearth_node::credentials::Vault;
 use hearth_node::shutdown::Shutdown;
 use hearth_routing::BudgetShare;
+use hearth_storage::Storage;
 use hearth_storage_proxy::ProxyHost;
 
 use crate::app::App;
-
-/// The id of the access key with which gateways sign requests to embedded storage.
-pub const EMBEDDED_ACCESS_KEY_ID: &str = "hearth-up";
 
 fn shutting_down() -> ApiError {
     ApiError::service_unavailable("The gateway is shutting down.")
@@ -46,15 +44,9 @@ impl ProxyHost for App {
         &self.lambda.events.services
     }
 
-    fn is_embedded(&self, service: Service) -> bool {
-        let all = &self.options.endpoints;
-        let endpoint = match service {
-            Service::S3 => &all.s3,
-            Service::DynamoDb => &all.dynamodb,
-            Service::Kinesis => &all.kinesis,
-            _ => return false,
-        };
-        endpoint.access_key_id == EMBEDDED_ACCESS_KEY_ID
+    fn local_storage(&self, service: Service) -> Option<&Storage> {
+        let storage = self.options.storage.local.as_ref();
+        storage.filter(|_| self.is_embedded(service))
     }
 
     fn management_account(&self) -> &AccountId {

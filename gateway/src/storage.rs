@@ -1,65 +1,87 @@
-//! The cluster's storage node as the server of S3, DynamoDB and Kinesis.
+//! The storage of S3, DynamoDB and Kinesis: in this process, or on a storage node.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use hearth_aws_client::{Service, Services, ServicesOptions, StorageNodeClient, StorageTcp};
+use async_trait::async_trait;
+use hearth_aws_client::{Body, LocalStorage, Service, Services, StorageNodeClient, StorageTcp};
 use hearth_node::config::Secret;
 use hearth_node::net::SharedNet;
 use hearth_node::tls::{NodeRole, Tls};
+use hearth_storage::Storage;
 use http::uri::Authority;
+use http::{Request, Response};
 use serde::{Deserialize, Serialize};
 
-use crate::{EMBEDDED_ACCESS_KEY_ID, Options};
+use crate::{Options, OptionsError};
 
-/// The key with which gateways sign requests to a storage node, whose servers need a signature. It
-/// is no secret: the node authenticates gateways by their certificates.
-pub const STORAGE_NODE_SIGNING_KEY: &str = "authenticated-by-mutual-tls";
-
-/// The options for the cluster's storage node.
+/// The place of the cluster's storage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct StorageOptions {
-    /// The node's `host:port`. Empty: the cluster has none.
+    /// The `host:port` of a storage node. Empty: the cluster has none.
     pub address: String,
+    /// The bearer token of the storage process of `hearth up`, which has no TLS.
+    pub token: Secret,
+    /// The storage in this process. It is used instead of `address`.
+    #[serde(skip)]
+    pub local: Option<Storage>,
 }
 
 impl StorageOptions {
-    pub(crate) fn is_valid(&self) -> bool {
+    pub(crate) fn validate(&self) -> Result<(), OptionsError> {
         let has_port =
             |address: Authority| !address.host().is_empty() && address.port_u16().is_some();
-        self.address.is_empty()
-            || (!self.address.contains('@') && self.address.parse().is_ok_and(has_port))
-    }
-
-    /// Makes the node the endpoint of each storage service that has none, and returns those
-    /// services.
-    pub(crate) fn fill(&self, endpoints: &mut ServicesOptions) -> Vec<Service> {
-        let mut served = Vec::new();
-        for (service, endpoint) in [
-            (Service::S3, &mut endpoints.s3),
-            (Service::DynamoDb, &mut endpoints.dynamodb),
-            (Service::Kinesis, &mut endpoints.kinesis),
-        ] {
-            if endpoint.url.is_empty() && !self.address.is_empty() {
-                // TLS is added by the transport, below HTTP.
-                endpoint.url = format!("http://{}", self.address);
-                endpoint.access_key_id = EMBEDDED_ACCESS_KEY_ID.to_owned();
-                endpoint.secret_access_key = Secret(STORAGE_NODE_SIGNING_KEY.to_owned());
-                endpoint.as_role = false;
-                served.push(service);
-            }
+        let is_valid = !self.address.contains('@') && self.address.parse().is_ok_and(has_port);
+        if !self.address.is_empty() && !is_valid {
+            return Err(OptionsError::Storage(self.address.clone()));
         }
-        served
+        let is_loopback = |address: SocketAddr| address.ip().is_loopback();
+        if !self.token.0.is_empty() && !self.address.parse().is_ok_and(is_loopback) {
+            return Err(OptionsError::StorageToken);
+        }
+        Ok(())
     }
 }
 
-/// Sends the requests for the services in `served` to the storage node.
-pub(crate) fn connect(clients: &mut Services, served: &[Service], options: &Options, tls: &Tls) {
-    let tcp: SharedNet = Arc::new(StorageTcp);
-    let net = tls.net(&tcp, NodeRole::Storage);
-    let scope = format!("{}:{}", options.region, options.account_id);
-    let node = StorageNodeClient::new(net, &options.storage.address, scope);
-    clients.use_storage_node(served, &node);
+#[derive(Debug)]
+struct InProcessStorage(Storage);
+
+#[async_trait]
+impl LocalStorage for InProcessStorage {
+    async fn call(&self, service: Service, request: Request<Body>) -> Response<Body> {
+        let service = match service {
+            Service::DynamoDb => hearth_storage::Service::DynamoDb,
+            Service::Kinesis => hearth_storage::Service::Kinesis,
+            _ => hearth_storage::Service::S3,
+        };
+        let response = self.0.call(service, request).await;
+        response.map(Body::wrap)
+    }
+}
+
+/// Makes the storage the server of each of its services that has no endpoint.
+pub(crate) fn connect(
+    clients: &mut Services,
+    options: &Options,
+    tls: &Tls,
+) -> Result<(), OptionsError> {
+    let (storage, region) = (&options.storage, &options.region);
+    if let Some(local) = storage.local.clone() {
+        clients.use_local_storage(Arc::new(InProcessStorage(local)));
+    } else if !storage.address.is_empty() {
+        let tcp: SharedNet = Arc::new(StorageTcp);
+        let scope = format!("{region}:{}", options.account_id);
+        let node = if storage.token.0.is_empty() {
+            StorageNodeClient::new(tls.net(&tcp, NodeRole::Storage), &storage.address, scope)
+        } else {
+            let node = StorageNodeClient::new(tcp, &storage.address, scope);
+            let node = node.with_token(&storage.token.0);
+            node.map_err(|_| OptionsError::StorageToken)?
+        };
+        clients.use_storage_node(node);
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -68,13 +90,16 @@ mod tests {
 
     fn at(address: &str) -> StorageOptions {
         let address = address.to_owned();
-        StorageOptions { address }
+        StorageOptions {
+            address,
+            ..StorageOptions::default()
+        }
     }
 
     #[test]
     fn the_address_is_a_host_and_a_port() {
         for valid in ["", "storage:7600", "10.0.0.1:7600", "[::1]:7600"] {
-            assert!(at(valid).is_valid(), "{valid}");
+            assert!(at(valid).validate().is_ok(), "{valid}");
         }
         for invalid in [
             "storage",
@@ -84,19 +109,19 @@ mod tests {
             "u@a:7600",
             "a:76000",
         ] {
-            assert!(!at(invalid).is_valid(), "{invalid}");
+            assert!(at(invalid).validate().is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn the_node_serves_only_services_without_an_endpoint() {
-        let mut endpoints = ServicesOptions::default();
-        endpoints.s3.url = "http://other:9000".to_owned();
-        assert_eq!(at("").fill(&mut endpoints), []);
-        let served = at("node:7600").fill(&mut endpoints);
-        assert_eq!(served, [Service::DynamoDb, Service::Kinesis]);
-        assert_eq!(endpoints.s3.url, "http://other:9000");
-        assert_eq!(endpoints.kinesis.url, "http://node:7600");
-        assert_eq!(endpoints.validate(), Ok(()));
+    fn a_token_never_leaves_the_machine() {
+        for (address, is_valid) in [("127.0.0.1:1", true), ("10.0.0.1:1", false), ("", false)] {
+            let token = Secret("token".to_owned());
+            let options = StorageOptions {
+                token,
+                ..at(address)
+            };
+            assert_eq!(options.validate().is_ok(), is_valid, "{address}");
+        }
     }
 }

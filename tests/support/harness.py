@@ -221,10 +221,11 @@ class Cluster:
         return [node for node in self.info["nodes"] if node["role"] == role]
 
     def storage_pid(self):
+        """The process with the SQL. It is the cluster's only one, unless each node has its own."""
         tasks = pathlib.Path(f"/proc/{self.process.pid}/task").glob("*/children")
         children = [pid for task in tasks for pid in task.read_text().split()]
-        [pid] = [pid for pid in children if b"__storage" in pathlib.Path(f"/proc/{pid}/cmdline").read_bytes()]
-        return int(pid)
+        own = [pid for pid in children if b"__storage" in pathlib.Path(f"/proc/{pid}/cmdline").read_bytes()]
+        return int(own[0]) if own else self.process.pid
 
     def client(self, endpoint=None, service="lambda", retries=0, **config):
         info = self.info

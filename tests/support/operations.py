@@ -201,6 +201,7 @@ def storage_members(root):
             "Statements": [statement],
             "TransactStatements": [statement],
         },
+        ("dynamodb", "Query"): {"KeyConditionExpression": "id = :a", "ExpressionAttributeValues": {":a": {"S": "a"}}},
         ("dynamodb", "BatchGetItem"): {"RequestItems": {NAME: {"Keys": [item["Key"]]}}},
         ("dynamodb", "BatchWriteItem"): {"RequestItems": {NAME: [{"DeleteRequest": {"Key": item["Key"]}}]}},
         ("dynamodb", "TransactGetItems"): {"TransactItems": [{"Get": item}]},

@@ -25,7 +25,7 @@ class Node:
         self.cluster, self.role, self.options, self.process = cluster, role, options, None
         self.addr, self.admin_addr = (f"127.0.0.1:{free_port()}" for _ in range(2))
         self.data_dir, self.tls_dir = cluster.data_dir / name, cluster.data_dir / f"{name}-tls"
-        self.log = self.data_dir.with_suffix(".log")
+        self.log, self.executable = self.data_dir.with_suffix(".log"), HEARTH
 
     def configure(self, **changes):
         """Writes the options file, and returns its path. `changes` replace options."""
@@ -51,7 +51,7 @@ class Node:
 
     def spawn(self, **changes):
         """Starts the process without waiting for it."""
-        command = [HEARTH, self.role, "--config", self.configure(**changes)]
+        command = [self.executable, self.role, "--config", self.configure(**changes)]
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(command, stdout=log, stderr=log)
 
@@ -78,7 +78,7 @@ class Node:
 
 
 class RoleCluster(Cluster):
-    """One `hearth up` without its own storage servers, and a storage node."""
+    """One `hearth up` without its own storage, and a storage node."""
 
     def __init__(self, *args, **options):
         super().__init__(*args, **options)

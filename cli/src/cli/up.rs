@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-use hearth_aws_client::ServicesOptions;
 use hearth_node::config::HumanDuration;
 
 use super::{DEFAULT_DATA_DIR, DEFAULT_RUNTIMES_DIR};
@@ -135,9 +134,11 @@ pub(crate) struct UpArgs {
     /// runs unless another server is given for its service.
     #[arg(long, help_heading = "Functions")]
     pub(crate) no_storage: bool,
-    /// The servers that `hearth up` has started for its gateways.
+    /// The storage that `hearth up` has started for its gateways, and the services that it has.
     #[arg(skip)]
-    pub(crate) endpoints: Box<ServicesOptions>,
+    pub(crate) storage: Box<hearth_gateway::StorageOptions>,
+    #[arg(skip)]
+    pub(crate) storage_services: Vec<&'static str>,
     /// The controllers' options for the backups of this cluster's storage.
     #[arg(skip)]
     pub(crate) backup: Box<hearth_controller::BackupOptions>,

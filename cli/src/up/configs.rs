@@ -231,7 +231,7 @@ pub(crate) fn gateway(
     }
     options.events.retry_base_delay = args.event_retry_base_delay;
     options.iam.issuer = issuer(args, cluster);
-    options.endpoints.clone_from(&args.endpoints);
+    options.storage.clone_from(&args.storage);
     for (service, url) in &args.endpoint_for {
         let endpoint = match service.as_str() {
             "dynamodb" => &mut options.endpoints.dynamodb,
@@ -249,6 +249,7 @@ pub(crate) fn gateway(
     }
     let mut options = with_overrides(args, node.role, options)?;
     options.cluster_key.clone_from(&args.cluster_key);
+    options.storage.local.clone_from(&args.storage.local);
     options.domain = options
         .cluster_url(first.port())?
         .map(String::from)

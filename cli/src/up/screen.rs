@@ -100,12 +100,10 @@ pub(super) fn next_steps(announcement: &ReadinessReporter<'_>) -> String {
         }
         text += "\n";
     }
-    let own = [
-        ("S3", &args.endpoints.s3),
-        ("DynamoDB", &args.endpoints.dynamodb),
-    ];
-    let own = own.iter().filter(|(_, endpoint)| !endpoint.url.is_empty());
-    let own: Vec<&str> = own.map(|(name, _)| *name).collect();
+    let own = ["S3", "DynamoDB"].into_iter();
+    let own: Vec<&str> = own
+        .filter(|name| args.storage_services.contains(name))
+        .collect();
     if !own.is_empty() {
         text += &format!(
             "\nThe data of {} is on this machine alone. docs/services/storage.md has servers for production.\n",

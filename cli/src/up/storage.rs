@@ -1,8 +1,8 @@
-//! The embedded S3, DynamoDB and Kinesis servers. Each runs unless the operator has configured
-//! another server for its service. They parse tenants' input with third-party libraries, so they
-//! run in a child process, where a crash leaves the cluster running.
+//! The storage of S3, DynamoDB and Kinesis, unless the operator has configured other servers for
+//! all three. It runs in the gateway's process. SQLite has only one writer, so a cluster with a
+//! process for each node has a child process for it.
 //!
-//! The child reads its configuration as one line from its standard input, and reports its ports as
+//! The child reads its configuration as one line from its standard input, and reports its port as
 //! one line on its standard output. It exits when its input is closed.
 
 use std::path::PathBuf;
@@ -10,14 +10,11 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use hearth_aws_client::EndpointOptions;
-use hearth_gateway::EMBEDDED_ACCESS_KEY_ID;
 use hearth_node::config::Secret;
 use hearth_node::credentials::KeyPurpose;
 use hearth_node::telemetry::{self, TelemetryOptions};
 use hearth_node::{NodeEnv, blocking};
 use hearth_storage::embedded::{self, EmbeddedOptions};
-use hearth_storage::{Options, Service};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, Command};
@@ -31,8 +28,7 @@ use super::{configs, logs};
 use crate::cli::UpArgs;
 use crate::role;
 
-/// The length in bytes of the secret key with which gateways sign their requests to the storage
-/// servers.
+/// The length in bytes of the token of the storage's port.
 const SECRET_BYTES: usize = 32;
 /// The longest wait for the storage servers to open their database and start.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
@@ -46,10 +42,10 @@ struct ChildConfig {
     log_filter: Option<String>,
 }
 
-/// The child's report: the ports of the servers and of the backup server, or the reason why they did not start.
-type StartReport = Result<Vec<u16>, String>;
+/// The child's report: its port, or the reason why it did not start.
+type StartReport = Result<u16, String>;
 
-/// The supervisor of the child process.
+/// The owner of the storage, or of its child process.
 #[derive(Debug, Default)]
 pub(super) struct StorageSupervisor {
     stop: CancellationToken,
@@ -64,97 +60,73 @@ struct StorageProcessLauncher {
     config: ChildConfig,
 }
 
-/// Starts an embedded server for each storage service that has no configured endpoint, and adds its
-/// endpoint to the gateways' options. The key that gateways sign their requests with is regenerated
-/// at each start.
+/// Starts the storage, and adds it to the options of the gateways and the controllers. The token of
+/// its port is regenerated at each start.
 pub(super) async fn start(
     args: &mut UpArgs,
     cluster: &ClusterPlan,
     node_env: &NodeEnv,
 ) -> anyhow::Result<StorageSupervisor> {
-    let storage = StorageSupervisor::default();
+    let supervisor = StorageSupervisor::default();
     let gateway = cluster.nodes.iter().find(|node| node.role == Role::Gateway);
     let gateway = gateway.context("a cluster has a gateway")?;
     let options = configs::gateway(args, cluster, gateway, None)?;
-    let has_storage_node = !options.storage.address.is_empty();
-    let cluster_key = options.cluster_key.context("there is no cluster key")?;
-    let configured = options.endpoints;
-    if args.no_storage || has_storage_node {
+    if args.no_storage || !options.storage.address.is_empty() {
         args.backup.storage_address = options.storage.address;
-        return Ok(storage);
+        return Ok(supervisor);
     }
-    let secret = Secret(hex::encode(node_env.random.bytes(SECRET_BYTES)));
-    let services = [
-        (Service::S3, "s3", configured.s3, &mut args.endpoints.s3),
-        (
-            Service::DynamoDb,
-            "dynamodb",
-            configured.dynamodb,
-            &mut args.endpoints.dynamodb,
-        ),
-        (
-            Service::Kinesis,
-            "kinesis",
-            configured.kinesis,
-            &mut args.endpoints.kinesis,
-        ),
-    ];
-    let (mut servers, mut endpoints) = (Vec::new(), Vec::new());
-    for (service, name, configured, endpoint) in services {
-        if !configured.url.is_empty() {
-            continue;
-        }
-        let options = Options {
-            port: 0,
-            region: cluster.region.clone(),
-            account: cluster.account_id.clone(),
-            access_key_id: EMBEDDED_ACCESS_KEY_ID.to_owned(),
-            secret_access_key: secret.clone(),
-            sealing_keys: cluster_key.storage_keys(KeyPurpose::Objects),
-        };
-        servers.push((service, options));
-        endpoints.push((name, endpoint));
+    let services = ["S3", "DynamoDB", "Kinesis"].into_iter();
+    let services = services.filter(|name| !options.endpoints.names(&name.to_lowercase()));
+    args.storage_services = services.collect();
+    if args.storage_services.is_empty() {
+        return Ok(supervisor);
     }
-    if servers.is_empty() {
-        return Ok(storage);
-    }
-    let log_filter = args.log.clone();
-    let mut launcher = StorageProcessLauncher {
-        executable: std::env::current_exe().context("finding the hearth executable")?,
-        log: args.data_dir.join(logs::DIR).join("storage.log"),
-        config: ChildConfig {
-            storage: EmbeddedOptions {
-                dir: args.data_dir.join(embedded::DIR),
-                scope: format!("{}:{}", cluster.region, cluster.account_id),
-                servers,
-                backup_port: 0,
-                backup_token: secret.clone(),
-            },
-            log_filter,
-        },
+
+    let cluster_key = options.cluster_key.context("there is no cluster key")?;
+    let token = Secret(hex::encode(node_env.random.bytes(SECRET_BYTES)));
+    let storage = EmbeddedOptions {
+        dir: args.data_dir.join(embedded::DIR),
+        region: cluster.region.clone(),
+        account: cluster.account_id.clone(),
+        sealing_keys: cluster_key.storage_keys(KeyPurpose::Objects),
+        port: 0,
+        token: token.clone(),
     };
-    let child = launcher.launch().await?;
-    let started = &launcher.config.storage;
-    for ((name, endpoint), (_, options)) in endpoints.into_iter().zip(&started.servers) {
-        let addr = format!("127.0.0.1:{}", options.port);
-        info!(%addr, "the server of {name} started; it is for this machine alone");
-        *endpoint = EndpointOptions {
-            url: format!("http://{addr}"),
-            access_key_id: EMBEDDED_ACCESS_KEY_ID.to_owned(),
-            secret_access_key: secret.clone(),
-            ..EndpointOptions::default()
+    let stop = supervisor.stop.clone();
+    let port;
+    if cluster.is_one_process() {
+        let started = Box::pin(embedded::start(storage, node_env)).await;
+        let started = started.context("starting the storage")?;
+        (args.storage.local, port) = (Some(started.services.clone()), started.port);
+        supervisor.tasks.spawn(async move {
+            stop.cancelled().await;
+            started.shutdown().await;
+        });
+    } else {
+        let log_filter = args.log.clone();
+        let mut launcher = StorageProcessLauncher {
+            executable: std::env::current_exe().context("finding the hearth executable")?,
+            log: args.data_dir.join(logs::DIR).join("storage.log"),
+            config: ChildConfig {
+                storage,
+                log_filter,
+            },
         };
+        let child = launcher.launch().await?;
+        port = launcher.config.storage.port;
+        let supervising = launcher.supervise(child, stop, node_env.clone());
+        supervisor.tasks.spawn(supervising);
     }
-    args.backup.storage_address = format!("127.0.0.1:{}", started.backup_port);
-    args.backup.storage_token = secret;
-    let supervising = launcher.supervise(child, storage.stop.clone(), node_env.clone());
-    storage.tasks.spawn(supervising);
-    Ok(storage)
+
+    let addr = format!("127.0.0.1:{port}");
+    info!(%addr, "the storage started; it is for this machine alone");
+    (args.storage.address, args.storage.token) = (addr.clone(), token.clone());
+    (args.backup.storage_address, args.backup.storage_token) = (addr, token);
+    Ok(supervisor)
 }
 
 impl StorageSupervisor {
-    /// Stops the storage servers. Call this after the gateways have stopped, because they forward
-    /// requests to these servers.
+    /// Stops the storage. Call this after the gateways have stopped, because they use it.
     pub(super) async fn shutdown(self) {
         self.stop.cancel();
         self.tasks.close();
@@ -163,8 +135,8 @@ impl StorageSupervisor {
 }
 
 impl StorageProcessLauncher {
-    /// Starts the child process, and waits until its servers listen. A restarted child reuses the
-    /// ports of the first, because the gateways were configured with those.
+    /// Starts the child process, and waits until it listens. A restarted child reuses the port of the
+    /// first, because the gateways were configured with that.
     async fn launch(&mut self) -> anyhow::Result<Child> {
         let mut child = Command::new(&self.executable)
             .arg("__storage")
@@ -189,11 +161,8 @@ impl StorageProcessLauncher {
         let report = report.ok().and_then(Result::ok).flatten();
         let report = report
             .with_context(|| format!("the storage did not start: see {}", self.log.display()))?;
-        let ports = serde_json::from_str::<StartReport>(&report)?.map_err(anyhow::Error::msg)?;
-        self.config.storage.backup_port = ports.last().copied().unwrap_or_default();
-        for ((_, options), port) in self.config.storage.servers.iter_mut().zip(ports) {
-            options.port = port;
-        }
+        let port = serde_json::from_str::<StartReport>(&report)?;
+        self.config.storage.port = port.map_err(anyhow::Error::msg)?;
         Ok(child)
     }
 
@@ -230,7 +199,7 @@ impl StorageProcessLauncher {
     }
 }
 
-/// Runs the servers in the child process.
+/// Runs the storage in the child process.
 pub(crate) async fn serve() -> anyhow::Result<()> {
     let line = blocking::run(|| std::io::stdin().lines().next()).await?;
     let config: ChildConfig = serde_json::from_str(&line.context("reading the configuration")??)?;
@@ -250,13 +219,13 @@ pub(crate) async fn serve() -> anyhow::Result<()> {
         started = starting => started.context("starting the storage"),
     };
     let report: StartReport = match &started {
-        Ok(servers) => Ok(servers.ports.clone()),
+        Ok(storage) => Ok(storage.port),
         Err(error) => Err(format!("{error:#}")),
     };
     crate::show(std::io::stdout(), &(serde_json::to_string(&report)? + "\n"))?;
-    let servers = started?;
+    let storage = started?;
     stopped.await;
-    servers.shutdown().await;
+    storage.shutdown().await;
     telemetry.shutdown().await;
     Ok(())
 }

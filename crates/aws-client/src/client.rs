@@ -20,18 +20,20 @@ use hearth_node::random::SharedRandom;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderName, HeaderValue, Method, Request};
 use reqwest::redirect::Policy;
-use reqwest::{Response, Url};
+use reqwest::{Body, Response, Url};
 use serde::de::DeserializeOwned;
 use time::OffsetDateTime;
 use tracing::debug;
 
 use crate::error::ServiceError;
 use crate::error_response;
-use crate::hold::{self, HoldingClient};
+use crate::hold;
 use crate::options::{EndpointOptions, ServicesOptionsError};
 use crate::retry::{ATTEMPTS, BACKOFF};
 use crate::role::Sender;
 use crate::service::Service;
+use crate::storage::{ItemsRequest, StorageTransport};
+use crate::storage_node::SendFailure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The default limit on a response's size, in bytes. Only S3 objects may be larger. Ordinary API
@@ -79,8 +81,8 @@ pub(crate) struct Endpoint {
     /// `key`.
     pub(crate) as_role: bool,
     timeout: Duration,
-    /// The transport, if the server is the cluster's storage node.
-    pub(crate) storage_node: Option<Arc<HoldingClient>>,
+    /// The transport, if the server is Hearth's own storage.
+    pub(crate) storage: Option<StorageTransport>,
     /// The account in whose share requests wait for the storage node, unless they name their owner.
     pub(crate) account: String,
 }
@@ -192,14 +194,25 @@ impl Endpoint {
             key,
             as_role: options.as_role,
             timeout: options.timeout.0,
-            storage_node: None,
+            storage: None,
             account: String::new(),
         }))
     }
 
-    pub(crate) fn use_storage_node(&mut self, node: Arc<HoldingClient>) {
-        self.storage_node = Some(node);
-        self.timeout = self.timeout.max(hold::TIMEOUT_MIN);
+    /// Returns the endpoint of a service of Hearth's own storage.
+    pub(crate) fn for_storage(service: Service, transport: StorageTransport) -> Self {
+        Self {
+            service,
+            // The transport has the address.
+            url: Url::parse("http://storage").expect("the URL is valid"),
+            private_client: None,
+            region: String::new(),
+            key: None,
+            as_role: false,
+            timeout: hold::TIMEOUT_MIN,
+            storage: Some(transport),
+            account: String::new(),
+        }
     }
 
     /// Returns the HTTP request. It is signed if there is a key.
@@ -260,7 +273,7 @@ impl Endpoint {
 
     pub(crate) fn unreachable(&self, reason: String) -> ServiceError {
         let service = self.service;
-        match self.storage_node {
+        match self.storage {
             Some(_) => ServiceError::StorageNode { service, reason },
             None => ServiceError::Unreachable { service, reason },
         }
@@ -299,7 +312,7 @@ impl Client {
     ) -> Result<T, ServiceError> {
         let understand = &understand;
         // Hearth's own calls write to the storage node only with `PUT`. Streams are read with `POST`.
-        let is_storage_write = endpoint.storage_node.is_some() && call.method == Method::PUT;
+        let is_storage_write = endpoint.storage.is_some() && call.method == Method::PUT;
         retry(
             BACKOFF,
             if is_storage_write { 1 } else { ATTEMPTS },
@@ -349,24 +362,38 @@ impl Client {
     pub(crate) async fn execute(
         &self,
         endpoint: &Endpoint,
-        request: reqwest::Request,
-    ) -> Result<Response, ServiceError> {
-        let response = if let Some(node) = &endpoint.storage_node {
-            let owner = request.headers().get(OWNER).map(HeaderValue::as_bytes);
-            let owner = owner.and_then(|text| text.split(|byte| *byte == b':').next());
-            let owner = owner.map(|owner| String::from_utf8_lossy(owner).into_owned());
-            let account = owner.unwrap_or_else(|| endpoint.account.clone());
-            let request = request.try_into();
-            let request = request.map_err(|error| endpoint.unsendable(cause(error)))?;
-            Box::pin(node.send(endpoint.service.id(), &account, request)).await
-        } else if let Some(http) = &endpoint.private_client {
-            http.execute(request).await.map_err(cause)
-        } else {
-            let http = get_or_try_init(&self.http, build);
-            let http = http.map_err(|reason| endpoint.unsendable(reason))?;
-            http.execute(request).await.map_err(cause)
-        };
-        response.map_err(|reason| endpoint.unreachable(reason))
+        request: Request<Body>,
+    ) -> Result<http::Response<Body>, ServiceError> {
+        match &endpoint.storage {
+            Some(StorageTransport::Local(storage)) => {
+                Ok(storage.call(endpoint.service, request).await)
+            }
+            Some(StorageTransport::Node(node)) => {
+                let owner = request.headers().get(OWNER).map(HeaderValue::as_bytes);
+                let owner = owner.and_then(|text| text.split(|byte| *byte == b':').next());
+                let owner = owner.map(|owner| String::from_utf8_lossy(owner).into_owned());
+                let account = owner.unwrap_or_else(|| endpoint.account.clone());
+                let sent = Box::pin(node.send(endpoint.service.id(), &account, request)).await;
+                sent.map_err(|failure| match failure {
+                    SendFailure::EarlierNode => ServiceError::EarlierNode,
+                    other => endpoint.unreachable(other.to_string()),
+                })
+            }
+            None if request.extensions().get::<ItemsRequest>().is_some() => {
+                Err(ServiceError::EarlierNode)
+            }
+            None => {
+                let http = match &endpoint.private_client {
+                    Some(http) => http,
+                    None => get_or_try_init(&self.http, build)
+                        .map_err(|reason| endpoint.unsendable(reason))?,
+                };
+                let request = request.try_into();
+                let request = request.map_err(|error| endpoint.unsendable(cause(error)))?;
+                let response = http.execute(request).await.map(Into::into);
+                response.map_err(|error| endpoint.unreachable(cause(error)))
+            }
+        }
     }
 
     /// Sends the request once, and returns the body of a successful response.
@@ -376,11 +403,10 @@ impl Client {
         call: &UnsignedRequest,
     ) -> Result<Vec<u8>, ServiceError> {
         let request = endpoint.request(call, self.now())?;
-        let request = request.try_into();
-        let request = request.map_err(|error| endpoint.unsendable(cause(error)))?;
         let exchange = async {
             let failed = |error| endpoint.unreachable(cause(error));
-            let mut response = self.execute(endpoint, request).await?;
+            let mut response =
+                Response::from(self.execute(endpoint, request.map(Body::from)).await?);
             let status = response.status();
             let limit_bytes = if status.is_success() {
                 call.response_max_bytes

@@ -92,6 +92,9 @@ pub enum ServiceError {
         /// A human-readable description of the failure.
         reason: String,
     },
+    /// The storage node is of an earlier build, and did not get the request.
+    #[error("the storage node has an earlier build")]
+    EarlierNode,
     /// The service rejected the request.
     #[error(
         "{service} rejected the request with {status}{}",
@@ -171,7 +174,7 @@ impl ServiceError {
     /// Whether the same request may succeed a moment later.
     pub fn is_retryable(&self) -> bool {
         match self {
-            Self::Unreachable { .. } | Self::StorageNode { .. } => true,
+            Self::Unreachable { .. } | Self::StorageNode { .. } | Self::EarlierNode => true,
             Self::Rejected { status, code, .. } => retry::is_retryable_error(*status, code),
             Self::NotConfigured { .. }
             | Self::BadArn { .. }

@@ -10,10 +10,11 @@ use http::header::{
 use http::{Request, Response, Uri};
 use reqwest::Body;
 
-use crate::client::{Endpoint, cause};
+use crate::client::Endpoint;
 use crate::error::ServiceError;
 use crate::service::Service;
 use crate::services::Services;
+use crate::storage::StorageTransport;
 
 /// Timeout for the response head of a forwarded S3 request. It includes the upload of a large
 /// object.
@@ -66,7 +67,7 @@ impl Services {
             _ => RESPONSE_TIMEOUT.max(endpoint.timeout()),
         };
         match tokio::time::timeout(timeout, self.client.execute(endpoint, request)).await {
-            Ok(response) => response.map(Into::into),
+            Ok(response) => response,
             Err(_) => {
                 let waited = timeout.as_secs();
                 Err(endpoint.unreachable(format!("no response within {waited} s")))
@@ -81,17 +82,21 @@ impl Endpoint {
         &self,
         request: Request<Body>,
         now: time::OffsetDateTime,
-    ) -> Result<reqwest::Request, ServiceError> {
+    ) -> Result<Request<Body>, ServiceError> {
         let unsendable = |reason: String| self.unsendable(reason);
         let (mut parts, body) = request.into_parts();
+        for name in &REPLACED {
+            parts.headers.remove(name);
+        }
+        if matches!(self.storage, Some(StorageTransport::Local(_))) {
+            return Ok(Request::from_parts(parts, body));
+        }
+
         let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
         let uri: Result<Uri, _> = self.url_for(path).parse();
         parts.uri = uri.map_err(|error| unsendable(error.to_string()))?;
         // The connection to the server negotiates its own version, whichever the client used.
         parts.version = http::Version::HTTP_11;
-        for name in &REPLACED {
-            parts.headers.remove(name);
-        }
         if let Some(key) = &self.key {
             let signer = Signer {
                 access_key_id: &key.id,
@@ -114,13 +119,11 @@ impl Endpoint {
         // would otherwise resolve those segments. The signature stays valid, because the server
         // decodes the slashes before checking it.
         let path = parts.uri.path().to_owned();
-        if has_dot_segment(&path) {
+        if self.storage.is_none() && has_dot_segment(&path) {
             let escaped = format!("/{}", path[1..].replace('/', "%2F"));
             let uri: Result<Uri, _> = parts.uri.to_string().replacen(&path, &escaped, 1).parse();
             parts.uri = uri.map_err(|error| unsendable(error.to_string()))?;
         }
-        Request::from_parts(parts, body)
-            .try_into()
-            .map_err(|error| unsendable(cause(error)))
+        Ok(Request::from_parts(parts, body))
     }
 }

@@ -10,12 +10,14 @@ use bytes::Bytes;
 use hearth_core::Backoff;
 use hearth_node::clock::SharedClock;
 use hearth_node::slots::{Slot, Slots};
-use http::Request;
+use http::{Request, Response};
 use hyper::body::{Frame, SizeHint};
 use parking_lot::Mutex;
-use reqwest::{Body, Response};
+use reqwest::Body;
 
-use crate::storage_node::{SendFailure, StorageNodeClient};
+use crate::earlier_node;
+use crate::storage::ItemsRequest;
+use crate::storage_node::{NodeBuild, SendFailure, StorageNodeClient};
 
 /// The longest time for which a request is held. The node holds it as long for its database.
 const HOLD_MS: u64 = 40_000;
@@ -76,31 +78,41 @@ impl HoldingClient {
         api: &'static str,
         account: &str,
         request: Request<Body>,
-    ) -> Result<Response, String> {
+    ) -> Result<Response<Body>, SendFailure> {
         let deadline_ms = self.clock.monotonic_ms() + HOLD_MS;
         let bytes = request.body().as_bytes().map_or(0, <[u8]>::len);
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
+        let is_of_items = head.extensions.get::<ItemsRequest>().is_some();
+        let (api, mut build) = (if is_of_items { "items" } else { api }, NodeBuild::Current);
         let body = SharedBody(Arc::new(Mutex::new(body)));
         let (mut slots, mut pauses) = (None, 0);
         if self.long_outage().is_some() {
-            self.probe().await?;
+            self.probe().await.map_err(SendFailure::NoConnection)?;
         }
         loop {
             let attempt = Request::from_parts(head.clone(), Body::wrap(body.clone()));
-            let reason = match self.node.try_send(api, attempt).await {
+            let reason = match self.node.try_send(build, api, attempt).await {
                 Ok(response) => {
                     *self.outage.lock() = None;
                     return Ok(response);
                 }
-                Err(SendFailure::Other(reason)) => return Err(reason),
+                Err(SendFailure::EarlierNode) if !is_of_items => {
+                    let (body, now_ms) = (body.0.lock(), self.clock.unix_ms());
+                    earlier_node::sign(&mut head, api, body.as_bytes().unwrap_or_default(), now_ms)
+                        .map_err(SendFailure::Other)?;
+                    build = NodeBuild::Any;
+                    continue;
+                }
                 Err(SendFailure::NoConnection(reason)) => reason,
+                Err(failure) => return Err(failure),
             };
             self.record_failure(&reason);
             if self.clock.monotonic_ms() >= deadline_ms || self.long_outage().is_some() {
-                return Err(reason);
+                return Err(SendFailure::NoConnection(reason));
             }
             if slots.is_none() {
-                let full = || format!("{reason}, and too many requests wait for it");
+                let full = format!("{reason}, and too many requests wait for it");
+                let full = || SendFailure::NoConnection(full);
                 slots = Some(self.take_slots(account, bytes).ok_or_else(full)?);
             }
             tokio::time::sleep(PAUSES.delay(pauses)).await;

@@ -1,7 +1,8 @@
 //! Clients for the AWS services around a cluster. The operator configures their endpoints: AWS
 //! itself, or servers with the same protocols.
 //!
-//! Client requests to S3, DynamoDB, Kinesis and SQS can be forwarded ([`Services::pass`]).
+//! Client requests to S3, DynamoDB, Kinesis and SQS can be forwarded ([`Services::pass`]). The
+//! first three go to Hearth's own storage unless they have an endpoint.
 //!
 //! Lambda reads queues and streams (DynamoDB, Kinesis) with these clients.
 //!
@@ -23,6 +24,7 @@
 mod accounts;
 mod arn;
 mod client;
+mod earlier_node;
 mod error;
 mod error_response;
 mod events;
@@ -37,6 +39,7 @@ mod service;
 mod services;
 mod sns;
 mod sqs;
+mod storage;
 mod storage_node;
 #[cfg(test)]
 mod tests;
@@ -53,4 +56,5 @@ pub use s3::ObjectName;
 pub use service::Service;
 pub use services::Services;
 pub use sqs::RECEIVED_MAX;
+pub use storage::{ItemsRequest, LocalStorage};
 pub use storage_node::{StorageNodeClient, StorageTcp};

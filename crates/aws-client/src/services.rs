@@ -2,7 +2,6 @@
 //! file.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
 use hearth_core::Arn;
 use hearth_core::bounded::cache::Cache;
@@ -12,11 +11,9 @@ use hearth_node::NodeEnv;
 use crate::client::{Client, Endpoint};
 use crate::error::ServiceError;
 use crate::error_response;
-use crate::hold::HoldingClient;
 use crate::options::{ServicesOptions, ServicesOptionsError};
 use crate::role::{RoleKey, Sender};
 use crate::service::{self, Service};
-use crate::storage_node::StorageNodeClient;
 
 /// The capacity of each cache. An entry needs a few hundred to a few thousand bytes.
 const NAMES_MAX: usize = 1_000;
@@ -31,7 +28,7 @@ pub struct Services {
     pub(crate) role_keys: Cache<String, RoleKey, NAMES_MAX>,
     /// The region and account in the ARNs of each storage server, by the service's id.
     pub(crate) arn_scopes: Cache<String, String, NAMES_MAX>,
-    endpoints: Vec<Endpoint>,
+    pub(crate) endpoints: Vec<Endpoint>,
     /// The operator's account id. It owns all resources on the external endpoints, except for the
     /// buckets, tables and streams of other accounts.
     pub(crate) owner: String,
@@ -63,16 +60,6 @@ impl Services {
         })
     }
 
-    /// Sends the requests for these services through `node`, and holds them while it is down.
-    pub fn use_storage_node(&mut self, services: &[Service], node: &StorageNodeClient) {
-        let node = Arc::new(HoldingClient::new(node.clone(), self.client.clock.clone()));
-        for endpoint in &mut self.endpoints {
-            if services.contains(&endpoint.service) {
-                endpoint.use_storage_node(Arc::clone(&node));
-            }
-        }
-    }
-
     /// Whether a service is available, either at a configured endpoint or as a service of Hearth
     /// itself.
     pub fn has(&self, service: Service) -> bool {
@@ -80,7 +67,7 @@ impl Services {
             || matches!(service, Service::EventBridge | Service::Sns | Service::Sqs)
     }
 
-    /// Whether an operator configured an endpoint for a service.
+    /// Whether a service has an endpoint: an external server, or the storage.
     pub fn is_external(&self, service: Service) -> bool {
         self.endpoint(service).is_ok()
     }
@@ -212,7 +199,7 @@ impl Services {
                 error_response::rejected(service, status, code, &failure.message)
             })?;
             let mut endpoint = Cow::Borrowed(endpoint);
-            if endpoint.storage_node.is_some() {
+            if endpoint.storage.is_some() {
                 endpoint.to_mut().account = sender.account.to_owned();
             }
             return Ok(endpoint);

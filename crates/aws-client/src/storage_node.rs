@@ -11,6 +11,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use hearth_node::listen::{self, ListenError};
 use hearth_node::net::{Net, NetListener, NetStream, SharedNet};
+use http::header::{AUTHORIZATION, InvalidHeaderValue};
 use http::{HeaderValue, Request, Response, Uri};
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::Client;
@@ -22,7 +23,9 @@ use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-/// The request header that selects the API: `s3`, `dynamodb`, `kinesis` or `backup`.
+use crate::earlier_node::{self, EarlierNodeError};
+
+/// The request header that selects the API, such as `s3` or `backup`.
 const API: &str = "x-hearth-storage";
 /// The request header with the gateway's `REGION:ACCOUNT`.
 const SCOPE: &str = "x-hearth-scope";
@@ -49,17 +52,33 @@ const READ_BYTES: usize = 64 << 10;
 /// A client of one storage node. Clones share the connections.
 #[derive(Clone, Debug)]
 pub struct StorageNodeClient {
-    http: Client<Connector, Body>,
+    /// The connections to nodes of any build, and those to nodes that need no signatures.
+    any: Client<Connector, Body>,
+    current: Client<Connector, Body>,
     connector: Connector,
     scope: String,
+    /// The value of `Authorization`, for a port without TLS.
+    token: Option<HeaderValue>,
+}
+
+/// The nodes that may get a request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum NodeBuild {
+    Current,
+    Any,
 }
 
 /// The reason why a request got no response from its API.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum SendFailure {
     /// Nothing was sent, and the body was not read.
+    #[error("{0}")]
     NoConnection(String),
+    /// Like `NoConnection`, but the node runs and needs a signature.
+    #[error("{EarlierNodeError}")]
+    EarlierNode,
     /// The request may have been executed.
+    #[error("{0}")]
     Other(String),
 }
 
@@ -68,17 +87,39 @@ impl StorageNodeClient {
     /// `REGION:ACCOUNT` as `scope`, and the node rejects its requests if it has another one.
     pub fn new(net: SharedNet, address: &str, scope: String) -> Self {
         let address = address.to_owned();
-        let connector = Connector { net, address };
-        let http = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_TIMEOUT)
-            .pool_max_idle_per_host(IDLE_MAX)
-            .build(connector.clone());
+        let connector = Connector {
+            net,
+            address,
+            pings: false,
+        };
+        let pool = |pings| {
+            Client::builder(TokioExecutor::new())
+                .pool_timer(TokioTimer::new())
+                .pool_idle_timeout(IDLE_TIMEOUT)
+                .pool_max_idle_per_host(IDLE_MAX)
+                .build(Connector {
+                    pings,
+                    ..connector.clone()
+                })
+        };
         Self {
-            http,
+            any: pool(false),
+            current: pool(true),
             connector,
             scope,
+            token: None,
         }
+    }
+
+    /// Adds the bearer token of a port without TLS.
+    ///
+    /// # Errors
+    /// The token cannot be sent in a header.
+    pub fn with_token(mut self, token: &str) -> Result<Self, InvalidHeaderValue> {
+        let mut value = HeaderValue::try_from(format!("Bearer {token}"))?;
+        value.set_sensitive(true);
+        self.token = Some(value);
+        Ok(self)
     }
 
     /// Sends a request to one of the node's APIs. The caller sets the deadline.
@@ -90,25 +131,36 @@ impl StorageNodeClient {
         api: &'static str,
         request: Request<Body>,
     ) -> Result<reqwest::Response, String> {
-        let response = self.try_send(api, request).await;
-        response.map_err(|(SendFailure::NoConnection(reason) | SendFailure::Other(reason))| reason)
+        let response = self.try_send(NodeBuild::Any, api, request).await;
+        Ok(response.map_err(|failure| failure.to_string())?.into())
     }
 
     pub(crate) async fn try_send(
         &self,
+        build: NodeBuild,
         api: &'static str,
         mut request: Request<Body>,
-    ) -> Result<reqwest::Response, SendFailure> {
+    ) -> Result<Response<Body>, SendFailure> {
         let scope = HeaderValue::from_str(&self.scope);
         let scope = scope.map_err(|error| SendFailure::Other(error.to_string()))?;
         let headers = request.headers_mut();
         headers.insert(API, HeaderValue::from_static(api));
         headers.insert(SCOPE, scope);
-        let response: Response<_> = self.http.request(request).await.map_err(|error| {
+        headers.extend(self.token.clone().map(|token| (AUTHORIZATION, token)));
+        // The process with a token has this build, because `hearth up` starts both.
+        let pool = match build {
+            NodeBuild::Current if self.token.is_none() => &self.current,
+            _ => &self.any,
+        };
+        let response: Response<_> = pool.request(request).await.map_err(|error| {
             let causes =
                 std::iter::successors(Some(&error as &dyn std::error::Error), |e| e.source());
-            let reason = causes.last().map_or_else(String::new, ToString::to_string);
-            if error.is_connect() {
+            let cause = causes.last();
+            let reason = cause.map_or_else(String::new, ToString::to_string);
+            let inner = cause.and_then(|cause| cause.downcast_ref::<io::Error>()?.get_ref());
+            if inner.is_some_and(|inner| inner.is::<EarlierNodeError>()) {
+                SendFailure::EarlierNode
+            } else if error.is_connect() {
                 SendFailure::NoConnection(reason)
             } else {
                 SendFailure::Other(reason)
@@ -119,7 +171,7 @@ impl StorageNodeClient {
                 let reason = String::from_utf8_lossy(reason.as_bytes());
                 Err(SendFailure::Other(reason.into_owned()))
             }
-            None => Ok(response.map(Body::wrap).into()),
+            None => Ok(response.map(Body::wrap)),
         }
     }
 
@@ -134,11 +186,20 @@ impl StorageNodeClient {
 struct Connector {
     net: SharedNet,
     address: String,
+    /// Whether it rejects a node of an earlier build.
+    pings: bool,
 }
 
 impl Connector {
     async fn connect(self) -> io::Result<NodeConnection> {
-        let stream = tokio::time::timeout(CONNECT_TIMEOUT, self.net.connect(&self.address)).await;
+        let connecting = async {
+            let mut stream = self.net.connect(&self.address).await?;
+            if self.pings {
+                earlier_node::ping(&mut stream).await?;
+            }
+            Ok::<_, io::Error>(stream)
+        };
+        let stream = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
         let stream = stream.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         Ok(NodeConnection(TokioIo::new(stream)))
     }

@@ -1,5 +1,6 @@
 //! An action on one item. Single operations, batches, transactions and PartiQL all become these.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
@@ -42,6 +43,8 @@ pub(crate) enum ActionKind {
 pub struct ItemAction {
     /// The name or the ARN of the table.
     pub table: String,
+    /// The bytes of the statement that name the table. `None` if the action is not from PartiQL.
+    pub(crate) table_span: Option<Range<usize>>,
     pub(crate) kind: ActionKind,
     /// `None` if the key is in the new item, or in the condition of a statement.
     pub(crate) key: Option<Item>,
@@ -70,6 +73,7 @@ impl ItemAction {
         }
         Ok(Self {
             table,
+            table_span: None,
             kind,
             key,
             condition: None,
@@ -96,7 +100,8 @@ impl ItemAction {
         Ok(Self {
             condition: statement.condition,
             return_values: statement.return_values,
-            ..Self::new(statement.table, kind, None)?
+            table_span: Some(statement.table.span),
+            ..Self::new(statement.table.name, kind, None)?
         })
     }
 

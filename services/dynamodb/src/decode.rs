@@ -28,6 +28,27 @@ const OUTLINE_UNITS: usize = 100_000;
 /// The units of an object or a list. Other values take one.
 const COLLECTION_UNITS: usize = 8;
 
+/// The memory of a decoded value without its text, and of all expressions of a request.
+const VALUE_BYTES: usize = 128;
+const EXPRESSIONS_MAX_BYTES: usize = 16 << 20;
+/// The memory that a byte of an expression or of a tiny value can take.
+const GROWTH_MAX: usize = 32;
+
+/// Returns about the most memory that decoding and executing a body takes, in bytes.
+pub fn decoded_size(body: &[u8]) -> usize {
+    let largest = GROWTH_MAX * body.len();
+    if largest <= EXPRESSIONS_MAX_BYTES {
+        return largest;
+    }
+    let values = body.iter().filter(|byte| b",{".contains(byte)).count();
+    largest.min(2 * body.len() + VALUE_BYTES * values + EXPRESSIONS_MAX_BYTES)
+}
+
+/// Returns the shape of an operation's input, if this crate has the operation.
+pub fn input_shape(operation: &str) -> Option<&'static Shape> {
+    MODEL.operation(operation)?.input
+}
+
 /// Decodes the input of an operation. It takes at most 13 MB, and about twenty times the size of the body.
 ///
 /// # Errors

@@ -4,6 +4,7 @@
 //! - `decode` reads a request into the types of `model`. `value` and `number` have its data.
 //! - `expression` parses and evaluates expressions, the legacy parameters and PartiQL.
 //! - `requests` turns the operations on items into `action`s, and `execution` runs them.
+//! - `access` reports what a request uses, for its authorization.
 //! - `search` plans `Query`, `Scan` and `SELECT`, and `page` builds their responses.
 //! - `keys` gives items their positions, and `schema` their entries in indexes.
 //! - `tables` has the operations on the definition of a table.
@@ -11,6 +12,7 @@
 //!
 //! Source: <https://docs.aws.amazon.com/amazondynamodb/latest/APIReference/>
 
+mod access;
 mod action;
 mod capacity;
 mod decode;
@@ -30,9 +32,10 @@ pub mod tables;
 mod tests;
 mod value;
 
+pub use self::access::TableAccess;
 pub use self::action::{ItemAction, ItemChange};
 pub use self::capacity::index_write_units;
-pub use self::decode::{decode, decode_unmodeled};
+pub use self::decode::{decode, decode_unmodeled, decoded_size, input_shape};
 pub use self::error::RequestError;
 pub use self::execution::{Execution, ReadUnits, Step};
 pub use self::number::Number;

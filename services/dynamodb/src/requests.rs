@@ -51,6 +51,23 @@ pub struct ItemRequest {
 }
 
 impl DataRequest {
+    /// The operations on items.
+    pub const OPERATIONS: [&str; 13] = [
+        "BatchExecuteStatement",
+        "BatchGetItem",
+        "BatchWriteItem",
+        "DeleteItem",
+        "ExecuteStatement",
+        "ExecuteTransaction",
+        "GetItem",
+        "PutItem",
+        "Query",
+        "Scan",
+        "TransactGetItems",
+        "TransactWriteItems",
+        "UpdateItem",
+    ];
+
     /// Decodes and validates a request. Returns `None` for an operation that is not on items.
     ///
     /// # Errors
@@ -364,13 +381,8 @@ fn statement(mut input: ExecuteStatementInput) -> Result<DataRequest> {
         input.parameters.take().unwrap_or_default(),
     )?;
     if let Verb::Select(select) = statement.verb {
-        let search = SearchRequest::select(
-            statement.table,
-            select,
-            statement.condition,
-            identity,
-            input,
-        );
+        let (table, filter) = (statement.table, statement.condition);
+        let search = SearchRequest::select(table, select, filter, identity, input);
         return Ok(DataRequest::Search(search.into()));
     }
     if input.next_token.is_some() {

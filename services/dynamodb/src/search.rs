@@ -7,10 +7,10 @@ mod select;
 use std::collections::BTreeSet;
 
 pub(crate) use self::key_condition::key_comparisons;
-pub(crate) use self::select::NextToken;
+pub(crate) use self::select::{NextToken, partition_values};
 use crate::capacity::CapacityDetail;
 use crate::error::{invalid, invalid_parameter};
-use crate::expression::{Condition, ExpressionMembers, Ordering, Projection, Select};
+use crate::expression::{Condition, ExpressionMembers, Ordering, Projection, Select, TableName};
 use crate::keys::{KeySchema, Range};
 use crate::model::{ExecuteStatementInput, QueryInput, ScanInput};
 use crate::{Index, IndexKind, Item, Result, TableSchema};
@@ -23,6 +23,8 @@ pub(crate) enum SearchKind {
     },
     Scan(Range),
     Select {
+        /// The bytes of the statement that name the table.
+        table_span: std::ops::Range<usize>,
         order: Vec<Ordering>,
         /// A digest of the statement and its parameters.
         identity: String,
@@ -44,7 +46,7 @@ pub(crate) enum Selection {
 pub struct SearchRequest {
     /// The name or the ARN of the table.
     pub table: String,
-    index: Option<String>,
+    pub(crate) index: Option<String>,
     pub(crate) kind: SearchKind,
     pub(crate) filter: Option<Condition>,
     pub(crate) projection: Option<Projection>,
@@ -126,7 +128,7 @@ impl SearchRequest {
     }
 
     pub(crate) fn select(
-        table: String,
+        table: TableName,
         select: Select,
         filter: Option<Condition>,
         identity: String,
@@ -134,9 +136,10 @@ impl SearchRequest {
     ) -> Self {
         let (order, token) = (select.order, input.next_token);
         Self {
-            table,
+            table: table.name,
             index: select.index,
             kind: SearchKind::Select {
+                table_span: table.span,
                 order,
                 identity,
                 token,
@@ -174,6 +177,7 @@ impl SearchRequest {
                 order,
                 identity,
                 token,
+                ..
             } => {
                 let (mut ranges, is_forward) = select::ranges(self.filter.as_ref(), order, keys)?;
                 if let Some(token) = token {

@@ -219,6 +219,7 @@ fn translate_s3_error(error: ServiceError, object: ObjectName<'_>) -> ApiError {
         | ServiceError::Unsendable { .. }
         | ServiceError::Unreachable { .. }
         | ServiceError::StorageNode { .. }
+        | ServiceError::EarlierNode
         | ServiceError::Protocol { .. } => {
             warn!(%error, "code cannot be read from S3");
             ApiError::service_unavailable("Code cannot be read from S3. Try again.")

@@ -6,6 +6,7 @@ use std::cell::Cell;
 use std::fmt;
 
 use hearth_aws_protocol::ApiError;
+use hearth_aws_protocol::shape::{Shape, ShapeKind};
 use serde::de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserializer, Serialize, Serializer};
 use serde_json::Number;
@@ -113,6 +114,31 @@ impl Json {
         if let Self::Object(members) = self {
             let all = std::mem::take(members).into_iter();
             *members = all.filter(|(known, _)| **known != *name).collect();
+        }
+    }
+
+    /// Removes the members that a shape does not have, at any depth.
+    pub(super) fn drop_unknown(&mut self, shape: &Shape) {
+        match (self, &shape.kind) {
+            (Self::List(all), ShapeKind::List { member, .. }) => {
+                all.iter_mut().for_each(|one| one.drop_unknown(member));
+            }
+            (Self::Object(all), ShapeKind::Map { value, .. }) => {
+                all.iter_mut().for_each(|(_, one)| one.drop_unknown(value));
+            }
+            // The decoder has checked these, and they can be most of a request.
+            _ if shape.name == "AttributeValue" => {}
+            (Self::Object(all), ShapeKind::Structure { .. }) => {
+                let known = std::mem::take(all)
+                    .into_iter()
+                    .filter_map(|(name, mut value)| {
+                        let member = shape.members().iter().find(|one| *one.name == *name)?;
+                        value.drop_unknown(member.shape);
+                        Some((name, value))
+                    });
+                *all = known.collect();
+            }
+            _ => {}
         }
     }
 

@@ -10,6 +10,7 @@ use hearth_node::NodeEnv;
 use hearth_node::credentials::Vault;
 use hearth_node::shutdown::Shutdown;
 use hearth_routing::BudgetShare;
+use hearth_storage::Storage;
 
 /// The gateway's clients, state and limits. Its `parts` must have a `DescriptionCache`.
 pub trait ProxyHost: Platform {
@@ -21,8 +22,12 @@ pub trait ProxyHost: Platform {
     fn check_started(&self) -> Result<(), ApiError>;
     /// Returns the HTTP clients of the servers.
     fn servers(&self) -> &Services;
-    /// Whether the server is the embedded one.
-    fn is_embedded(&self, service: Service) -> bool;
+    /// Whether Hearth's own storage has the service, in this process or in another one.
+    fn is_embedded(&self, service: Service) -> bool {
+        self.servers().is_on_storage(service)
+    }
+    /// Returns the storage, if it has the service and runs in this process.
+    fn local_storage(&self, service: Service) -> Option<&Storage>;
     fn management_account(&self) -> &AccountId;
     fn directory(&self) -> &Directory;
     /// Returns the vault that binds tokens to their streams.

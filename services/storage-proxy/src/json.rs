@@ -1,23 +1,24 @@
-//! Requests to DynamoDB, Kinesis and SQS. A request is parsed once and authorized. The server gets
-//! a new request that is built from the parsed one.
+//! Requests to DynamoDB, Kinesis and SQS. A request is parsed and authorized. The server gets a new
+//! request that is built from the parsed one. `items` has DynamoDB's operations on items.
 
 use bytes::Bytes;
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::protocol::{CRC32, set_crc32};
 use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
 use hearth_aws_protocol::{ApiError, cbor, codes};
-use hearth_kit::Context;
+use hearth_dynamodb::DataRequest;
+use hearth_kit::{ArnScope, Context};
 use hearth_node::blocking;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 
 use super::document::{self, Json};
-use super::namespace::{self, Namespace};
+use super::namespace::{self, BatchArns, Namespace};
 use super::resource_policy::{self, PolicyTarget};
 use super::{
-    RequiredPermission, dynamodb, encoded, keys, kinesis, lists, lookup, query_pairs, recovery,
-    sqs, tokens,
+    RequiredPermission, dynamodb, encoded, items, keys, kinesis, lists, lookup, query_pairs,
+    recovery, sqs, tokens,
 };
 use crate::ProxyHost;
 
@@ -84,6 +85,30 @@ pub async fn send(
     parts: Parts,
     body: Bytes,
 ) -> Result<Response<Body>, ApiError> {
+    match item_operation(&parts).filter(|_| service == Service::DynamoDb) {
+        Some(operation) => items::send(app, cx, operation, parts, body).await,
+        None => Box::pin(send_document(app, cx, service, parts, body)).await,
+    }
+}
+
+/// Returns the operation of a request to DynamoDB, if it is one on items.
+fn item_operation(parts: &Parts) -> Option<&'static str> {
+    // Harmless: `JsonCall::parse` rejects a request without a valid target or content type.
+    let (_, operation) = encoding(Service::DynamoDb, parts)
+        .and_then(|_| target(Service::DynamoDb, parts))
+        .ok()?;
+    DataRequest::OPERATIONS
+        .into_iter()
+        .find(|one| *one == operation)
+}
+
+async fn send_document(
+    app: &dyn ProxyHost,
+    cx: &Context,
+    service: Service,
+    parts: Parts,
+    body: Bytes,
+) -> Result<Response<Body>, ApiError> {
     let _reserved = app.take_memory(Some(cx.account()), document::memory_for(body.len()))?;
     let (size, headers) = (body.len(), parts.headers.clone());
     let mut call = offload_if_large(size, move || JsonCall::parse(service, &parts, &body)).await?;
@@ -92,7 +117,7 @@ pub async fn send(
     let must_parse =
         resource_policy::is_used_by(&call) || (issued_for.is_err() && namespace::has_members(app));
     let (mut owner, mut needed) = (None, Vec::new());
-    match call.owner_and_permissions(app, cx, issued_for).await {
+    match call.owner_and_permissions(app, cx, issued_for) {
         Ok(found) => (owner, needed) = found,
         Err(error) if must_parse => return Err(error),
         Err(error) => {
@@ -105,7 +130,6 @@ pub async fn send(
     let resource = needed.first().and_then(|one| one.tagged.clone());
     super::authorize(app, cx, needed).await?;
     keys::validate(app, cx, &mut call, resource.as_ref()).await?;
-    let batch_arns = namespace::take_batch_arns(&mut call)?;
     Box::pin(namespace.map_request(&mut call)).await?;
     let mut policy = arn.as_ref().map(|arn| PolicyTarget {
         namespace: &namespace,
@@ -126,21 +150,33 @@ pub async fn send(
         return Ok(response);
     }
     let (operation, encoding) = (call.operation.clone(), call.encoding);
-    let mut request = offload_if_large(size, move || call.request(&headers)).await?;
-    let account = super::quotas::ResourceOwner(namespace.cx.account().clone());
-    request.extensions_mut().insert(account);
     let _change = lookup::is_change(&operation).then(|| lookup::CacheInvalidationGuard(app));
-    let response = super::forward(app, service, request).await?;
+    let response = forward(&namespace, call, headers, size).await?;
     if let Some(policy) = policy.filter(|_| response.status().is_success()) {
         Box::pin(policy.after_success(&operation)).await?;
         Box::pin(recovery::after_success(&policy, &operation)).await?;
     }
     let response =
-        Box::pin(namespace.map_response(&operation, encoding, batch_arns, response)).await?;
+        Box::pin(namespace.map_response(&operation, encoding, BatchArns::new(), response)).await?;
     match arn {
         Some(stream) => tokens::wrap(app, service, &operation, encoding, &stream, response).await,
         None => Ok(response),
     }
+}
+
+/// Sends an authorized request for the resources of a namespace. `sent` has the client's headers,
+/// and `size` is the size of its body in bytes.
+pub(super) async fn forward(
+    namespace: &Namespace<'_>,
+    call: JsonCall,
+    sent: HeaderMap,
+    size: usize,
+) -> Result<Response<Body>, ApiError> {
+    let service = call.service;
+    let mut request = offload_if_large(size, move || call.request(&sent)).await?;
+    let account = super::quotas::ResourceOwner(namespace.cx.account().clone());
+    request.extensions_mut().insert(account);
+    super::forward(namespace.app, service, request).await
 }
 
 /// Runs work on a body, on another thread if the body is large.
@@ -151,8 +187,37 @@ pub(super) async fn offload_if_large<T: Send + 'static>(
     if body_bytes < LARGE_BYTES {
         return work();
     }
+    offload(work).await?
+}
+
+/// Runs work on another thread.
+pub(super) async fn offload<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ApiError> {
     let done = blocking::run(work).await;
-    done.map_err(|error| ApiError::internal_failure(error.to_string()))?
+    done.map_err(|error| ApiError::internal_failure(error.to_string()))
+}
+
+/// Builds a response with a body in a service's protocol.
+pub(super) fn response(
+    service: Service,
+    encoding: Encoding,
+    status: StatusCode,
+    body: Bytes,
+) -> Response<Body> {
+    let content_type = match encoding {
+        Encoding::Cbor => cbor::CONTENT_TYPE,
+        Encoding::Json | Encoding::Form => protocol(service).map_or("", |(json, _)| json),
+    };
+    let mut headers = HeaderMap::new();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    if service == Service::DynamoDb {
+        set_crc32(&mut headers, &body);
+    }
+    let mut response = Response::new(Body::from(body));
+    *response.status_mut() = status;
+    *response.headers_mut() = headers;
+    response
 }
 
 /// Replaces the body of a server's response, and updates the headers that describe it.
@@ -165,7 +230,7 @@ pub(super) fn with_new_body(mut head: http::response::Parts, body: Vec<u8>) -> R
     Response::from_parts(head, Body::from(body))
 }
 
-fn unknown_operation() -> ApiError {
+pub(super) fn unknown_operation() -> ApiError {
     ApiError::new(codes::UNKNOWN_OPERATION, "The operation is unknown.")
 }
 
@@ -190,24 +255,22 @@ impl JsonCall {
     }
 
     pub(super) fn parse(service: Service, parts: &Parts, body: &[u8]) -> Result<Self, ApiError> {
-        let header = |name: &str| parts.headers.get(name)?.to_str().ok();
-        let call = match header(TARGET) {
-            None if service == Service::Sqs => Self::parse_form(parts, body)?,
-            Some(target) if parts.method == Method::POST => {
-                let (prefix, operation) = target.split_once('.').unwrap_or_default();
-                let mut prefixes = protocol(service).into_iter().flat_map(|(_, all)| all);
-                let prefix = prefixes.find(|known| **known == prefix);
-                let prefix = *prefix.ok_or_else(unknown_operation)?;
-                let content_type = header(CONTENT_TYPE.as_str()).unwrap_or_default();
-                let (encoding, input) = parse_body(service, content_type, body)?;
-                Self {
-                    prefix,
-                    encoding,
-                    ..Self::new(service, operation, input)
-                }
+        let mut call = if service == Service::Sqs && !parts.headers.contains_key(TARGET) {
+            Self::parse_form(parts, body)?
+        } else {
+            let ((prefix, operation), encoding) =
+                (target(service, parts)?, encoding(service, parts)?);
+            Self {
+                prefix,
+                encoding,
+                ..Self::new(service, operation, parse_body(encoding, body)?)
             }
-            _ => return Err(unknown_operation()),
         };
+        if service == Service::DynamoDb
+            && let Some(shape) = hearth_dynamodb::input_shape(&call.operation)
+        {
+            call.input.drop_unknown(shape);
+        }
         if !call.operation.chars().all(|c| c.is_ascii_alphanumeric()) {
             return Err(unknown_operation());
         }
@@ -247,49 +310,32 @@ impl JsonCall {
     /// Returns the permissions that the request needs, after a context of the account that owns its
     /// resources if that is not the caller's. `issued_for` is the stream for which the request's shard
     /// iterator or page token was issued.
-    async fn owner_and_permissions(
+    fn owner_and_permissions(
         &self,
         app: &dyn ProxyHost,
         cx: &Context,
         issued_for: Result<Option<String>, ApiError>,
     ) -> Result<(Option<Context>, Vec<RequiredPermission>), ApiError> {
         let stream = issued_for?;
-        let mut needed = self
-            .required_permissions(app, cx, stream.as_deref())
-            .await?;
+        let mut needed = self.required_permissions(cx.scope(), stream.as_deref())?;
         let owner = namespace::foreign_owner(app, cx, self.service, &needed);
         let owner = owner.map(|owner| cx.in_account(&owner));
         if let Some(owner) = &owner {
-            needed = self
-                .required_permissions(app, owner, stream.as_deref())
-                .await?;
+            needed = self.required_permissions(owner.scope(), stream.as_deref())?;
         }
         Ok((owner, needed))
     }
 
-    /// Returns the permissions that the request needs, if its resources are in the account of `cx`.
-    async fn required_permissions(
+    /// Returns the permissions that the request needs, if its resources are in `scope`.
+    fn required_permissions(
         &self,
-        app: &dyn ProxyHost,
-        cx: &Context,
+        scope: ArnScope<'_>,
         stream: Option<&str>,
     ) -> Result<Vec<RequiredPermission>, ApiError> {
-        let scope = cx.scope();
         match self.service {
             Service::Kinesis => kinesis::needed(scope, self, stream),
             Service::Sqs => sqs::needed(scope, self),
-            _ => {
-                let has_keys = has_conditions(app, cx);
-                let mut all = Vec::new();
-                for access in dynamodb::accesses(scope, self, stream)? {
-                    let table = match access.table().filter(|_| has_keys) {
-                        Some(table) => Some(lookup::describe(app, cx, table).await?),
-                        None => None,
-                    };
-                    all.push(access.into_permission(table.as_deref()));
-                }
-                Ok(all)
-            }
+            _ => dynamodb::needed(scope, self, stream),
         }
     }
 
@@ -299,20 +345,8 @@ impl JsonCall {
         status: StatusCode,
         output: &serde_json::Value,
     ) -> Response<Body> {
-        let content_type = match self.encoding {
-            Encoding::Cbor => cbor::CONTENT_TYPE,
-            Encoding::Json | Encoding::Form => protocol(self.service).map_or("", |(json, _)| json),
-        };
         let body = namespace::encode(self.encoding, output);
-        let mut headers = HeaderMap::new();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-        if self.service == Service::DynamoDb {
-            set_crc32(&mut headers, &body);
-        }
-        let mut response = Response::new(Body::from(body));
-        *response.status_mut() = status;
-        *response.headers_mut() = headers;
-        response
+        response(self.service, self.encoding, status, body.into())
     }
 
     /// Builds the request for the server.
@@ -351,20 +385,27 @@ impl JsonCall {
     }
 }
 
-fn parse_body(
-    service: Service,
-    content_type: &str,
-    body: &[u8],
-) -> Result<(Encoding, Json), ApiError> {
-    match content_type.split(';').next().unwrap_or_default().trim() {
-        cbor::CONTENT_TYPE if service == Service::Kinesis => {
-            let input = cbor::read(body);
-            let input = input.ok_or_else(|| ApiError::serialization("The body is not CBOR."))?;
-            Ok((Encoding::Cbor, Json::parse(input.to_string().as_bytes())?))
-        }
+/// Returns the parts of a request's `X-Amz-Target` before and after the dot.
+fn target(service: Service, parts: &Parts) -> Result<(&'static str, &str), ApiError> {
+    let target = parts
+        .headers
+        .get(TARGET)
+        .filter(|_| parts.method == Method::POST);
+    let target = target.and_then(|target| target.to_str().ok()?.split_once('.'));
+    let (prefix, operation) = target.ok_or_else(unknown_operation)?;
+    let mut prefixes = protocol(service).into_iter().flat_map(|(_, all)| all);
+    let prefix = prefixes.find(|known| **known == prefix);
+    Ok((prefix.ok_or_else(unknown_operation)?, operation))
+}
+
+/// Returns the encoding of a request with a target.
+fn encoding(service: Service, parts: &Parts) -> Result<Encoding, ApiError> {
+    let content_type = parts.headers.get(CONTENT_TYPE);
+    let content_type = content_type.and_then(|value| value.to_str().ok()?.split(';').next());
+    match content_type.unwrap_or_default().trim() {
+        cbor::CONTENT_TYPE if service == Service::Kinesis => Ok(Encoding::Cbor),
         "application/x-amz-json-1.0" | "application/x-amz-json-1.1" | "application/json" => {
-            let body = if body.is_empty() { b"{}" } else { body };
-            Ok((Encoding::Json, Json::parse(body)?))
+            Ok(Encoding::Json)
         }
         _ => Err(ApiError::serialization(
             "The content type is not supported.",
@@ -372,22 +413,27 @@ fn parse_body(
     }
 }
 
+fn parse_body(encoding: Encoding, body: &[u8]) -> Result<Json, ApiError> {
+    if encoding == Encoding::Cbor {
+        let input = cbor::read(body);
+        let input = input.ok_or_else(|| ApiError::serialization("The body is not CBOR."))?;
+        return Json::parse(input.to_string().as_bytes());
+    }
+    Json::parse(if body.is_empty() { b"{}" } else { body })
+}
+
 /// Whether the caller's access to tables and streams is restricted. Which of them a request names
 /// may not be known, so a `Deny` in any of the account's policies counts.
-fn has_conditions(app: &dyn ProxyHost, cx: &Context) -> bool {
+pub(super) fn has_conditions(app: &dyn ProxyHost, cx: &Context) -> bool {
     super::has_conditions(app, cx) || resource_policy::has_any_deny(cx)
 }
 
 #[cfg(test)]
 mod tests {
-    use hearth_kit::ArnScope;
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::lookup::ResourceDescription;
 
-    /// Returns the permissions of a request. The partition key is `id`, and `owner` in the index
-    /// `i`.
     fn required_permissions(
         service: Service,
         operation: &str,
@@ -399,19 +445,7 @@ mod tests {
             account: &account,
         };
         let input = Json::parse(input.to_string().as_bytes())?;
-        let call = JsonCall::new(service, operation, input);
-        let table = ResourceDescription {
-            partition_keys: [(None, "id".into()), (Some("i".into()), "owner".into())].into(),
-            ..ResourceDescription::default()
-        };
-        match service {
-            Service::Kinesis => kinesis::needed(scope, &call, None),
-            Service::Sqs => sqs::needed(scope, &call),
-            _ => {
-                let all = dynamodb::accesses(scope, &call, None)?.into_iter();
-                Ok(all.map(|one| one.into_permission(Some(&table))).collect())
-            }
-        }
+        JsonCall::new(service, operation, input).required_permissions(scope, None)
     }
 
     /// Returns the actions and resources of a request as one string. It is empty for a rejected
@@ -428,46 +462,29 @@ mod tests {
         all.collect::<Vec<_>>().join(", ")
     }
 
-    /// Returns the values of a condition key, or `?` if it is unknown.
-    fn values(operation: &str, input: &Value, key: &str) -> String {
-        let context = required_permissions(Service::DynamoDb, operation, input)
-            .unwrap()
-            .remove(0)
-            .context;
-        if !context.contains(&("hearth:known".to_owned(), key.to_owned())) {
-            return "?".to_owned();
-        }
-        let values = context.into_iter().filter(|(name, _)| name == key);
-        values.map(|(_, value)| value).collect::<Vec<_>>().join(" ")
-    }
-
     #[test]
     fn an_operation_decides_which_members_name_its_tables() {
         let other = "arn:aws:dynamodb:elsewhere:0:table/a";
-        let writes = json!([{"Put": {"TableName": "a"}}, {"Delete": {"TableName": "b"}}]);
-        let two = json!([{"Put": {"TableName": "a"}, "Delete": {"TableName": "b"}}]);
+        let (stream, part) = (format!("{other}/stream/T"), format!("{other}/index/i"));
+        let insights = "DescribeContributorInsights";
         for (operation, input, expected) in [
             (
-                "GetItem",
+                "DeleteTable",
                 json!({"TableName": "a", "IndexName": "i"}),
-                "GetItem table/a",
+                "table/a",
             ),
             (
-                "Query",
+                insights,
                 json!({"TableName": "a", "IndexName": "i"}),
-                "Query table/a/index/i",
+                "table/a/index/i",
             ),
-            ("Scan", json!({"TableName": other}), "Scan table/a"),
-            ("Scan", json!({"TableName": format!("{other}/index/i")}), ""),
-            ("Scan", json!({"TableName": "a", "IndexName": ""}), ""),
-            ("Scan", json!({}), ""),
+            (insights, json!({"TableName": "a", "IndexName": ""}), ""),
+            ("DeleteTable", json!({"TableName": other}), "table/a"),
+            ("DeleteTable", json!({"TableName": part}), ""),
+            ("DeleteTable", json!({}), ""),
             ("Unknown", json!({"TableName": "a"}), ""),
-            ("ListTables", json!({"TableName": "a"}), "ListTables *"),
-            (
-                "GetRecords",
-                json!({"StreamArn": format!("{other}/stream/T")}),
-                "",
-            ),
+            ("ListTables", json!({"TableName": "a"}), "*"),
+            ("GetRecords", json!({"StreamArn": stream}), ""),
             (
                 "DescribeStream",
                 json!({"StreamArn": format!("{other}/stream/1.2")}),
@@ -478,123 +495,9 @@ mod tests {
                 json!({"ResourceArn": format!("{other}/x")}),
                 "",
             ),
-            (
-                "TransactWriteItems",
-                json!({"TransactItems": writes}),
-                "PutItem table/a, DeleteItem table/b",
-            ),
-            ("TransactWriteItems", json!({"TransactItems": two}), ""),
-            (
-                "TransactWriteItems",
-                json!({"TransactItems": [{"Delete": ["b"]}]}),
-                "",
-            ),
         ] {
-            assert_eq!(
-                summary(Service::DynamoDb, operation, &input),
-                expected,
-                "{input}"
-            );
-        }
-    }
-
-    #[test]
-    fn a_statement_has_exactly_one_table() {
-        for (statement, expected) in [
-            ("select * from a", "PartiQLSelect table/a"),
-            (
-                r#"SELECT x FROM "a"."i" WHERE y = ' FROM b';"#,
-                "PartiQLSelect table/a/index/i",
-            ),
-            (
-                "SELECT * /* FROM a */ -- FROM a\nFROM b",
-                "PartiQLSelect table/b",
-            ),
-            (
-                "EXISTS(SELECT * FROM a WHERE id = 1)",
-                "PartiQLSelect table/a",
-            ),
-            (
-                "INSERT INTO a VALUE {'id': 1, 's': <<1, 2>>}",
-                "PartiQLInsert table/a",
-            ),
-            (
-                "UPDATE a SET x.value = 1 REMOVE y WHERE id = 1",
-                "PartiQLUpdate table/a",
-            ),
-            ("FROM a WHERE id = 1 SET x = 1", "PartiQLUpdate table/a"),
-            (
-                "DELETE FROM a WHERE id = 1 RETURNING ALL OLD *",
-                "PartiQLDelete table/a",
-            ),
-            ("SELECT 1FROM b WHERE x.FROM a", ""),
-            ("SELECT x, FROM FROM b", ""),
-            ("SELECT * FROM a, b", ""),
-            ("SELECT * FROM 'b'", ""),
-            ("SELECT * FROM a; SELECT * FROM b", ""),
-            ("DELETE FROM a.i WHERE id = 1", ""),
-        ] {
-            let input = json!({"Statement": statement, "TableName": "spare"});
-            let found = summary(Service::DynamoDb, "ExecuteStatement", &input);
-            assert_eq!(found, expected, "{statement}");
-        }
-    }
-
-    #[test]
-    fn leading_keys_are_known_only_if_no_other_key_can_be_selected() {
-        for (condition, expected) in [
-            ("id = 'alice'", "alice"),
-            ("x = ? AND (\"id\" = ? AND y BETWEEN 1 AND 2)", "second"),
-            ("id IN ['a', 'b''c'] OR 7 = id", "a b'c 7"),
-            ("id = 'alice' AND 'bob' = id", "alice bob"),
-            ("id = 'alice' OR x = 1", "?"),
-            ("NOT id = 'alice'", "?"),
-            ("id = 'alice' AND id = `bob`", "?"),
-            ("x BETWEEN 1 AND id = 'alice'", "?"),
-            ("(id = 'alice') = (x = 1)", "?"),
-            ("id = 07", "?"),
-        ] {
-            let input = json!({
-                "Statement": format!("SELECT * FROM a WHERE {condition}"),
-                "Parameters": [{"S": "first"}, {"S": "second"}],
-            });
-            let found = values("ExecuteStatement", &input, "dynamodb:leadingkeys");
-            assert_eq!(found, expected, "{condition}");
-            let is_scan = values("ExecuteStatement", &input, "dynamodb:fulltablescan");
-            assert_eq!(is_scan, (expected == "?").to_string());
-        }
-    }
-
-    #[test]
-    fn a_failed_condition_that_returns_its_item_selects_all_attributes() {
-        let input = json!({"TransactStatements": [{
-            "Statement": "EXISTS(SELECT id FROM a WHERE id = 'alice' AND n = 1)",
-            "ReturnValuesOnConditionCheckFailure": "ALL_OLD",
-        }]});
-        for (key, expected) in [
-            ("dynamodb:select", "ALL_ATTRIBUTES"),
-            ("dynamodb:returnvalues", "ALL_OLD"),
-        ] {
-            assert_eq!(values("ExecuteTransaction", &input, key), expected);
-        }
-    }
-
-    #[test]
-    fn a_query_has_the_keys_of_its_index() {
-        let input = json!({
-            "TableName": "a", "IndexName": "i",
-            "KeyConditionExpression": "#o = :o AND begins_with(id, :i)",
-            "ProjectionExpression": "address.city, #s[0]",
-            "ExpressionAttributeNames": {"#o": "owner", "#s": "set"},
-            "ExpressionAttributeValues": {":o": {"S": "alice"}, ":i": {"S": "b"}},
-        });
-        for (key, expected) in [
-            ("dynamodb:leadingkeys", "alice"),
-            ("dynamodb:attributes", "address id owner set"),
-            ("dynamodb:select", "SPECIFIC_ATTRIBUTES"),
-            ("dynamodb:enclosingoperation", ""),
-        ] {
-            assert_eq!(values("Query", &input, key), expected, "{key}");
+            let found = summary(Service::DynamoDb, operation, &input);
+            assert_eq!(found.rsplit(' ').next(), Some(expected), "{input}");
         }
     }
 
@@ -655,7 +558,16 @@ mod tests {
         assert!(parse(table, json, scan, b"{}").is_ok());
         assert!(parse(table, cbor::CONTENT_TYPE, scan, b"{}").is_err());
         assert!(parse(table, json, "DynamoDB_20120810.Scan.ListTables", b"{}").is_err());
-        assert!(parse(table, json, scan, br#"{"TableName":"a","tablename":"b"}"#).is_err());
+        let twice = br#"{"TableName":"a","tablename":"b"}"#;
+        assert_eq!(
+            parse(table, json, scan, twice)
+                .unwrap()
+                .input
+                .members()
+                .len(),
+            1
+        );
+        assert!(parse(table, json, "DynamoDB_20120810.CreateBackup", twice).is_err());
         let list = "Kinesis_20131202.ListStreams";
         assert!(parse(Service::Kinesis, cbor::CONTENT_TYPE, list, &binary).is_ok());
         let form = parse(Service::Sqs, FORM, "", b"Action=PurgeQueue").unwrap();

@@ -1,13 +1,13 @@
-//! Requests to external servers: S3, DynamoDB, Kinesis and SQS. A server sees only the operator's
-//! key, so the gateway parses a request once, authorizes the parsed request, and forwards exactly
-//! that.
+//! The authorization of requests to S3, DynamoDB and Kinesis, and to an external SQS. Neither the
+//! storage nor an external server knows the caller, so the gateway parses a request, authorizes the
+//! parsed request, and passes on exactly that.
 //! - `host` is what these rules need from the gateway.
 //! - `buckets` is the path of a request to S3.
 //! - `s3` parses the head of a request to S3, and `xml` its body. `s3_actions` and `s3_access` have
 //!   its permissions.
-//! - `json` parses the requests to the other services, with the parser in `document`.
+//! - `items` is the path of DynamoDB's operations on items.
+//! - `json` parses all other requests, with the parser in `document`.
 //! - `dynamodb`, `kinesis` and `sqs` have their permissions, and `resource` the ARNs in them.
-//! - `expression` and `partiql` find the tables, attributes and keys in DynamoDB's languages.
 //! - `bucket_owners` keeps the buckets of accounts apart, `namespace` and `lists` their tables and
 //!   streams.
 //! - `bucket_tags` has the tags of new buckets, and the tag operations of S3 Control.
@@ -27,17 +27,16 @@ pub mod bucket_tags;
 pub mod buckets;
 mod document;
 mod dynamodb;
-mod expression;
 mod external;
 pub mod form;
 mod host;
+mod items;
 pub mod json;
 mod keys;
 mod kinesis;
 mod lists;
 pub mod lookup;
 mod namespace;
-mod partiql;
 mod public_access;
 pub mod public_acls;
 pub mod quotas;
@@ -55,7 +54,7 @@ mod work;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use hearth_aws_client::{Body, Service};
+use hearth_aws_client::{Body, Service, ServiceError};
 pub use hearth_aws_protocol::xml;
 use hearth_aws_protocol::{ApiError, codes, sigv4};
 use hearth_core::Arn;
@@ -473,7 +472,7 @@ fn check(
     Ok(())
 }
 
-/// Sends an authorized request to a server, signed with the operator's key.
+/// Sends an authorized request to the storage, or to an external server with the operator's key.
 pub async fn forward(
     app: &dyn ProxyHost,
     service: Service,
@@ -492,7 +491,11 @@ pub async fn pass(
     request: Request<Body>,
 ) -> Result<Response<Body>, ApiError> {
     let response = app.servers().pass(service, request).await;
-    response.map_err(|error| ApiError::new(codes::SERVICE_UNAVAILABLE, error.to_string()))
+    response.map_err(|error| unavailable(&error))
+}
+
+fn unavailable(error: &ServiceError) -> ApiError {
+    ApiError::new(codes::SERVICE_UNAVAILABLE, error.to_string())
 }
 
 #[cfg(test)]

@@ -21,8 +21,7 @@ use serde_json::Value;
 use super::document::{Json, invalid};
 use super::json::{Encoding, JsonCall, offload_if_large, with_new_body};
 use super::resource::Resource;
-use super::{RequiredPermission, partiql};
-use crate::ProxyHost;
+use crate::{ProxyHost, RequiredPermission};
 
 /// The largest response with names: 16 MB of items, with some headroom.
 const RESPONSE_MAX_BYTES: usize = 32 << 20;
@@ -37,8 +36,6 @@ const NAMING: [&str; 5] = [
     "StreamName",
     "TableName",
 ];
-/// The request members whose entries have members of [`NAMING`].
-const NESTING: [&str; 3] = ["Statements", "TransactItems", "TransactStatements"];
 /// The response members that hold the client's own data or the server's tokens.
 const OPAQUE: &str = "Attributes CancellationReasons Item Items LastEvaluatedKey NextToken Policy \
                       ShardIterator Tags";
@@ -179,7 +176,7 @@ impl<'a> Namespace<'a> {
             .into())
     }
 
-    /// Replaces the names in an authorized request by those on the server.
+    /// Replaces the names in an authorized request by those on the server, except in statements.
     pub(super) async fn map_request(&self, call: &mut JsonCall) -> Result<(), ApiError> {
         if self.prefix.is_empty() {
             return Ok(());
@@ -204,36 +201,23 @@ impl<'a> Namespace<'a> {
                 *name = self.server_name(name).await?;
             }
         }
-        for member in NESTING {
-            let Some(Json::List(entries)) = call.input.get_mut(member) else {
-                continue;
-            };
+        if let Some(Json::List(entries)) = call.input.get_mut("TransactItems") {
             for entry in entries {
-                if let ("TransactItems", Json::Object(actions)) = (member, &mut *entry) {
+                if let Json::Object(actions) = entry {
                     for (_, action) in actions {
                         self.map_members(action).await?;
                     }
                 }
-                self.map_members(entry).await?;
             }
         }
         self.map_members(&mut call.input).await
     }
 
     async fn map_members(&self, request: &mut Json) -> Result<(), ApiError> {
-        if let Some(text) = request.text("Statement") {
-            let parsed = partiql::parse(text, request.get("Parameters").elements());
-            let table = parsed.ok_or_else(|| invalid("Statement"))?.table;
-            let mapped = replace_table(text, table, &self.server_name(table).await?);
-            request.replace("Statement", &mapped.ok_or_else(|| invalid("Statement"))?);
-        }
         let Json::Object(members) = request else {
             return Ok(());
         };
         for (member, value) in members {
-            if member.eq_ignore_ascii_case("Statement") && &**member != "Statement" {
-                return Err(invalid(member));
-            }
             if let Json::Text(name) = value
                 && NAMING.iter().any(|one| one.eq_ignore_ascii_case(member))
             {
@@ -298,14 +282,6 @@ pub(super) fn encode(encoding: Encoding, output: &Value) -> Vec<u8> {
         Encoding::Cbor => cbor::write(output, "Data"),
         Encoding::Json | Encoding::Form => output.to_string().into_bytes(),
     }
-}
-
-/// Replaces the table of a PartiQL statement. `table` is a slice of `text`.
-fn replace_table(text: &str, table: &str, name: &str) -> Option<String> {
-    let start = table.as_ptr().addr().checked_sub(text.as_ptr().addr())?;
-    let (before, after) = (text.get(..start)?, text.get(start + table.len()..)?);
-    let quote = if before.ends_with('"') { "" } else { "\"" };
-    Some(format!("{before}{quote}{name}{quote}{after}"))
 }
 
 /// The conversion of a server's names to those of a member account.

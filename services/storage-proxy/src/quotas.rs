@@ -8,6 +8,7 @@ use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
 use hearth_core::ids::AccountId;
 use hearth_s3events::BucketOwner;
+use hearth_storage::MANAGEMENT;
 use http::{HeaderValue, Method, Request};
 use http_body_util::{BodyExt as _, Limited};
 use tracing::info;
@@ -19,8 +20,6 @@ use crate::ProxyHost;
 /// The request header with `ACCOUNT` or `ACCOUNT:QUOTA`. With the value `*`, a server returns the
 /// usage of all accounts, so a client's own value must never reach it.
 const OWNER: &str = "x-hearth-owner";
-/// The servers' name for the management account.
-const MANAGEMENT: &str = "management";
 const USAGE_MAX_BYTES: usize = 1 << 20;
 
 /// The extension of a request with the account whose tables or streams it names.

@@ -20,8 +20,10 @@ mod tests;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hearth_core::account::storage_prefix;
+use hearth_core::ids::AccountId;
 use hearth_dynamodb::tables::ArnScope;
-use hearth_dynamodb::{DataRequest, RequestError, decode, decode_unmodeled};
+use hearth_dynamodb::{DataRequest, RequestError, TableSchema, decode, decode_unmodeled};
 use hearth_node::slots::Slots;
 use hearth_node::{NodeEnv, blocking};
 use http::StatusCode;
@@ -30,8 +32,8 @@ use tracing::error;
 
 pub(crate) use self::catalog::TABLES;
 use self::catalog::Table;
-use crate::Options;
-use crate::json::{Backend, JsonFrontend, JsonResponse, Owner, RequestFailure, store_failure};
+use crate::json::{Backend, JsonResponse, Owner, RequestFailure, store_failure};
+use crate::space::MANAGEMENT;
 use crate::store::{Store, StoreError, Transaction, internal};
 
 /// A larger request is parsed on a blocking thread. Its parsed form can be twenty times as large, so
@@ -82,25 +84,23 @@ pub(crate) struct Tables {
     node_env: NodeEnv,
 }
 
-/// Returns the service for the tables of a store.
-pub(crate) fn open(options: &Options, store: Store, node_env: &NodeEnv) -> JsonFrontend<Tables> {
-    let scope = ArnScope {
-        region: options.region.clone(),
-        account: options.account.clone(),
-    };
-    let (id, secret) = (&options.access_key_id, &options.secret_access_key);
-    JsonFrontend::new(
-        Tables::new(store, scope, node_env),
-        id.clone(),
-        secret.clone(),
-        node_env,
-    )
+/// The account whose tables a request names.
+#[derive(Clone, Debug)]
+pub struct TableOwner {
+    pub account: AccountId,
+    /// The bytes that a member account may store.
+    pub quota: Option<u64>,
 }
 
 /// The parts of a request that are the same for all operations.
 struct Request {
     tables: Arc<Tables>,
     owner: Owner,
+    /// The region and the account of the ARNs in the request.
+    scope: ArnScope,
+    /// The start of the keys of the owner's tables. It is empty for the management account, and if
+    /// the names in the request are keys already.
+    prefix: String,
     /// The time of its arrival, in milliseconds since 1970.
     now_ms: u64,
 }
@@ -108,7 +108,20 @@ struct Request {
 impl Request {
     /// Returns the name in a `TableName`, which may be an ARN.
     fn table_name<'a>(&self, text: &'a str) -> Result<&'a str> {
-        Ok(self.tables.scope.table_name(text)?)
+        Ok(self.scope.table_name(text)?)
+    }
+
+    /// Returns the key of the table in a `TableName`.
+    fn table_key(&self, text: &str) -> Result<String> {
+        Ok([&self.prefix, self.table_name(text)?].concat())
+    }
+
+    /// Returns the schema of a table, with the name that the request's account knows.
+    fn schema<'a>(&self, table: &'a Table) -> TableSchema<'a> {
+        TableSchema {
+            name: table.name.strip_prefix(&self.prefix).unwrap_or(&table.name),
+            ..table.schema()
+        }
     }
 
     /// Finds a table that the request names. Operations get their tables only here, so that none
@@ -175,72 +188,125 @@ impl Operation {
             "ListStreams" => Self::Read(handler(decode_unmodeled(body)?, streams::list)),
             "GetRecords" => Self::GetRecords(decode_unmodeled(body)?),
             _ => match DataRequest::parse(name, body)? {
+                Some(request) => Self::on_items(request, body)?,
                 None => return Ok(None),
-                Some(DataRequest::Search(search)) => Self::Read(handler(*search, pages::read)),
-                Some(DataRequest::Items(input)) => {
-                    let access = if input.is_read() {
-                        Self::Read
-                    } else {
-                        Self::Write
-                    };
-                    let token = idempotency::Token::new(&input, body)?;
-                    access(Box::new(move |request, tx| {
-                        items::execute(request, tx, &input, token.as_ref())
-                    }))
-                }
             },
         }))
+    }
+
+    /// `body` is the text from which `request` was decoded.
+    fn on_items(request: DataRequest, body: &[u8]) -> Result<Self> {
+        let input = match request {
+            DataRequest::Search(search) => return Ok(Self::Read(handler(*search, pages::read))),
+            DataRequest::Items(input) => input,
+        };
+        let access = if input.is_read() {
+            Self::Read
+        } else {
+            Self::Write
+        };
+        let token = idempotency::Token::new(&input, body)?;
+        Ok(access(Box::new(move |request, tx| {
+            items::execute(request, tx, &input, token.as_ref())
+        })))
     }
 }
 
 impl Tables {
-    fn new(store: Store, scope: ArnScope, node_env: &NodeEnv) -> Self {
+    pub(crate) fn new(store: Store, region: &str, account: &str, node_env: &NodeEnv) -> Self {
         Self {
             store,
             large_requests: Slots::new(LARGE_REQUESTS),
             has_changes: Notify::new(),
-            scope,
+            scope: ArnScope {
+                region: region.to_owned(),
+                account: account.to_owned(),
+            },
             node_env: node_env.clone(),
         }
     }
 
-    /// Executes an operation. Returns `None` if there is no such operation.
-    async fn execute(
-        self: &Arc<Self>,
-        owner: &Owner,
-        name: &str,
-        body: Bytes,
-    ) -> Result<Option<String>> {
-        let account = owner.account();
-        let (_slot, operation) = if body.len() <= SMALL_REQUEST_MAX_BYTES {
-            (None, Operation::parse(name, &body)?)
-        } else {
-            let (slot, name) = (self.large_requests.acquire(account).await, name.to_owned());
-            let parsed = blocking::run(move || Operation::parse(&name, &body));
-            (Some(slot), parsed.await.map_err(internal)??)
-        };
-        let request = Request {
+    fn request(self: &Arc<Self>, owner: Owner) -> Request {
+        Request {
             tables: Arc::clone(self),
-            owner: owner.clone(),
+            owner,
+            scope: self.scope.clone(),
+            prefix: String::new(),
             now_ms: self.node_env.clock.unix_ms(),
-        };
+        }
+    }
 
-        let store = &self.store;
-        Ok(Some(match operation {
-            None => return Ok(None),
-            Some(Operation::Read(run)) => store.read(account, move |tx| run(&request, tx)).await?,
-            Some(Operation::Write(run)) => {
-                store.write(account, move |tx| run(&request, tx)).await?
+    /// Returns a request that can reach only the tables of one account, by the names that it knows.
+    fn request_in_account(self: &Arc<Self>, owner: &str) -> Request {
+        let mut request = self.request(Owner(Some(owner.to_owned())));
+        if owner != MANAGEMENT {
+            owner.clone_into(&mut request.scope.account);
+            request.prefix = storage_prefix(owner);
+        }
+        request
+    }
+
+    /// Executes a decoded request.
+    pub(crate) async fn execute_for(
+        self: &Arc<Self>,
+        owner: &TableOwner,
+        input: DataRequest,
+        body: Bytes,
+    ) -> JsonResponse {
+        let mut account = owner.account.as_str();
+        if account == self.scope.account {
+            account = MANAGEMENT;
+        } else {
+            self.store.space().set_quota(account, owner.quota);
+        }
+        let request = self.request_in_account(account);
+        let build = move |body: &[u8]| Operation::on_items(input, body).map(Some);
+        self.execute(request, body, build).await
+    }
+
+    /// Executes the operation that `build` returns for a body.
+    async fn execute(
+        &self,
+        request: Request,
+        body: Bytes,
+        build: impl FnOnce(&[u8]) -> Result<Option<Operation>> + Send + 'static,
+    ) -> JsonResponse {
+        let executed = async {
+            let (_slot, operation) = if body.len() <= SMALL_REQUEST_MAX_BYTES {
+                (None, build(&body)?)
+            } else {
+                let slot = self.large_requests.acquire(request.owner.account()).await;
+                let built = blocking::run(move || build(&body));
+                (Some(slot), built.await.map_err(internal)??)
+            };
+            Ok(match operation {
+                Some(operation) => (StatusCode::OK, self.run(request, operation).await?),
+                None => (StatusCode::BAD_REQUEST, UNKNOWN_OPERATION.to_owned()),
+            })
+        };
+        executed.await.unwrap_or_else(|error| match error {
+            DynamoError::Store(error) => store_failure(&error),
+            DynamoError::Request(error) => {
+                if error.status() >= 500 {
+                    error!(%error, "a request to DynamoDB failed");
+                }
+                error_response(&error)
             }
-            Some(Operation::Change(run)) => {
+        })
+    }
+
+    async fn run(&self, request: Request, operation: Operation) -> Result<String> {
+        let (store, account) = (&self.store, &request.owner.account().to_owned());
+        match operation {
+            Operation::Read(run) => store.read(account, move |tx| run(&request, tx)).await,
+            Operation::Write(run) => store.write(account, move |tx| run(&request, tx)).await,
+            Operation::Change(run) => {
                 let response = store.write(account, move |tx| run(&request, tx)).await?;
                 self.has_changes.notify_one();
-                response
+                Ok(response)
             }
-            Some(Operation::GetRecords(input)) => {
-                streams::records(Arc::new(request), input).await?
-            }
-        }))
+            Operation::GetRecords(input) => streams::records(Arc::new(request), input).await,
+        }
     }
 }
 
@@ -253,22 +319,30 @@ fn error_response(error: &RequestError) -> JsonResponse {
 }
 
 impl Backend for Tables {
-    const NAME: &'static str = "dynamodb";
     const CONTENT_TYPE: &'static str = "application/x-amz-json-1.0";
     const HAS_CRC32: bool = true;
 
     async fn respond(self: Arc<Self>, owner: &Owner, operation: &str, body: Bytes) -> JsonResponse {
-        match self.execute(owner, operation, body).await {
-            Ok(Some(text)) => (StatusCode::OK, text),
-            Ok(None) => (StatusCode::BAD_REQUEST, UNKNOWN_OPERATION.to_owned()),
-            Err(DynamoError::Store(error)) => store_failure(&error),
-            Err(DynamoError::Request(error)) => {
-                if error.status() >= 500 {
-                    error!(%error, operation, "a request to DynamoDB failed");
-                }
-                error_response(&error)
-            }
-        }
+        let name = operation.to_owned();
+        let parse = move |body: &[u8]| Operation::parse(&name, body);
+        self.execute(self.request(owner.clone()), body, parse).await
+    }
+
+    async fn respond_in_account(
+        self: Arc<Self>,
+        owner: &Owner,
+        operation: &str,
+        body: Bytes,
+    ) -> JsonResponse {
+        let name = operation.to_owned();
+        let parse = move |body: &[u8]| {
+            let input = DataRequest::parse(&name, body)?;
+            input
+                .map(|input| Operation::on_items(input, body))
+                .transpose()
+        };
+        let request = self.request_in_account(owner.account());
+        self.execute(request, body, parse).await
     }
 
     fn topic(body: &[u8]) -> Option<String> {
@@ -281,7 +355,6 @@ impl Backend for Tables {
 
     fn problem(problem: RequestFailure, text: String) -> JsonResponse {
         error_response(&match problem {
-            RequestFailure::Denied => RequestError::AccessDenied(text),
             RequestFailure::Unreadable => RequestError::Serialization(text),
             RequestFailure::Internal => RequestError::Internal(text),
         })

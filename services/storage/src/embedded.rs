@@ -1,4 +1,5 @@
-//! The servers of `hearth up`. They share one SQLite store, and each has a port on loopback.
+//! The storage of `hearth up`: a SQLite store in this process. A port on loopback serves it to the
+//! controllers' backups, and to gateways in other processes.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -9,100 +10,82 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::backup::BackupSender;
-use crate::{
-    ContentOptions, OBJECTS, Options, Service, StartError, Store, StoreIdentity, dynamodb, kinesis,
-    s3, server,
-};
+use crate::router::Router;
+use crate::services::Options;
+use crate::{ContentOptions, OBJECTS, StartError, Storage, Store, StoreIdentity, server};
 
 /// The directory of the store, in the data directory of `hearth up`.
 pub const DIR: &str = "storage";
 
-/// The options of the servers.
+/// The options of the embedded storage.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct EmbeddedOptions {
     /// The directory of the store. It is created if it is missing.
     pub dir: PathBuf,
-    /// The `REGION:ACCOUNT` of the servers.
-    pub scope: String,
-    pub servers: Vec<(Service, Options)>,
-    /// The port on loopback that sends backups. 0 picks a free one.
-    pub backup_port: u16,
+    /// The region and the account in ARNs.
+    pub region: String,
+    pub account: String,
+    /// The keys that protect the secret of the objects' files. The first one encrypts it.
+    pub sealing_keys: Vec<Secret>,
+    /// The port on loopback. 0 picks a free one.
+    pub port: u16,
     /// The bearer token of that port.
-    pub backup_token: Secret,
+    pub token: Secret,
 }
 
-/// The running servers.
+/// The running storage.
 #[derive(Debug)]
-pub struct EmbeddedServers {
-    /// The port of each server, and then that for backups.
-    pub ports: Vec<u16>,
+pub struct EmbeddedStorage {
+    pub services: Storage,
+    /// The port on loopback.
+    pub port: u16,
     token: CancellationToken,
     tasks: TaskTracker,
 }
 
-/// Opens the store, and starts the servers.
+/// Opens the store, and starts its background work and its port.
 ///
 /// # Errors
-/// The store cannot be used, or a port is not free.
+/// The store cannot be used, or the port is not free.
 pub async fn start(
     options: EmbeddedOptions,
     node_env: &NodeEnv,
-) -> Result<EmbeddedServers, StartError> {
+) -> Result<EmbeddedStorage, StartError> {
     let identity = StoreIdentity {
-        scope: options.scope,
+        scope: format!("{}:{}", options.region, options.account),
         id: None,
     };
     let store = Store::open_embedded(&options.dir, identity, node_env).await?;
-    let (token, tasks) = (CancellationToken::new(), TaskTracker::new());
-    // After a failure, this stops the servers that have started.
-    let stop = token.clone().drop_guard();
-    let loopback = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let objects = || ContentOptions::Directory(options.dir.join(OBJECTS));
-    let (mut ports, mut contents) = (Vec::new(), None);
-    for (service, common) in &options.servers {
-        let listener = node_env.net.listen(loopback(common.port)).await?;
-        ports.push(listener.local_addr().port());
-        let (store, token) = (store.clone(), token.clone());
-        match service {
-            Service::S3 => {
-                let service = Box::pin(s3::open(common, objects(), store, node_env)).await?;
-                contents = Some(service.contents());
-                tasks.spawn(service.clone().maintain(token.clone()));
-                tasks.spawn(server::run(listener, move |_| service.clone(), token));
-            }
-            Service::DynamoDb => {
-                let service = dynamodb::open(common, store, node_env);
-                tasks.spawn(service.clone().maintain(token.clone()));
-                tasks.spawn(server::run(listener, move |_| service.clone(), token));
-            }
-            Service::Kinesis => {
-                let service = kinesis::open(common, store, node_env);
-                tasks.spawn(service.clone().maintain(token.clone()));
-                tasks.spawn(server::run(listener, move |_| service.clone(), token));
-            }
-        }
-    }
-    let contents = match contents {
-        Some(contents) => contents,
-        // An external server provides S3 now, but the store may have earlier objects.
-        None => s3::Contents::open(objects(), store.clone(), node_env)?,
+    let common = Options {
+        region: options.region,
+        account: options.account,
+        sealing_keys: options.sealing_keys,
+        contents: ContentOptions::Directory(options.dir.join(OBJECTS)),
     };
-    let listener = node_env.net.listen(loopback(options.backup_port)).await?;
-    ports.push(listener.local_addr().port());
-    let backups = BackupSender::new(store.clone(), contents);
-    tasks.spawn(backups.serve(listener, options.backup_token, token.clone()));
-    tasks.spawn(store.maintain(token));
+    let services = Storage::open(&common, store, node_env).await?;
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, options.port));
+    let listener = node_env.net.listen(address).await?;
+    let port = listener.local_addr().port();
+
+    let router = Router {
+        storage: services.clone(),
+        token: Some(options.token),
+        requests: Default::default(),
+    };
+    let (token, tasks) = (CancellationToken::new(), TaskTracker::new());
+    tasks.spawn(services.clone().maintain(token.clone()));
+    tasks.spawn(server::run(listener, router, token.clone()));
     tasks.close();
-    Ok(EmbeddedServers {
-        ports,
-        token: stop.disarm(),
+    Ok(EmbeddedStorage {
+        services,
+        port,
+        token,
         tasks,
     })
 }
 
-impl EmbeddedServers {
-    /// Shuts the servers down. Running requests get a few seconds to finish.
+impl EmbeddedStorage {
+    /// Shuts the storage down. Running requests on its port get a few seconds to finish.
     pub async fn shutdown(self) {
         self.token.cancel();
         self.tasks.wait().await;

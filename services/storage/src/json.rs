@@ -1,35 +1,27 @@
-//! The HTTP frontend of the servers with a JSON protocol, DynamoDB and Kinesis. It authenticates a
-//! request, passes it to the service, and lets stream readers long-poll for records. `form`
-//! converts CBOR documents, and `subscription` produces streamed responses.
+//! The frontend of the services with a JSON protocol, DynamoDB and Kinesis. It reads a request,
+//! passes it to the service, and lets stream readers long-poll for records. `form` converts CBOR
+//! documents, and `subscription` produces streamed responses.
 
 mod form;
 mod subscription;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use form::WireFormat;
+use futures::TryFutureExt as _;
 use futures::future::BoxFuture;
-use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::protocol::set_crc32;
-use hearth_aws_protocol::sigv4::{Scope, SecretKey, Verifier, digest};
-use hearth_node::NodeEnv;
-use hearth_node::clock::SharedClock;
-use hearth_node::config::Secret;
 use hearth_node::slots::Slots;
-use http::header::CONTENT_TYPE;
 use http::request::Parts;
-use http::{HeaderValue, Request, Response, StatusCode};
-use http_body_util::{BodyExt as _, Either, Full, Limited};
-use hyper::body::{Body as _, Incoming};
-use hyper::service::Service;
-use subscription::EventStreamBody;
-use time::OffsetDateTime;
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, Collected, Limited};
+use hyper::body::Body as _;
 use tokio_util::sync::CancellationToken;
 use tracing::error;
 
+use crate::services::{StorageBody, buffered};
 use crate::space::{MANAGEMENT, Space};
 use crate::store::{Store, StoreError};
 
@@ -55,8 +47,6 @@ pub(crate) type JsonResponse = (StatusCode, String);
 /// Why a request fails without a result from its operation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum RequestFailure {
-    /// The key or the signature is wrong.
-    Denied,
     /// The request cannot be read.
     Unreadable,
     /// The server failed.
@@ -101,10 +91,12 @@ impl Owner {
     }
 }
 
+/// The extension of a request that has the names that its owner knows, without the owner's prefix.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AccountNames;
+
 /// The service behind the frontend.
 pub(crate) trait Backend: Send + Sync + 'static {
-    /// The service name that the credential scope of a request's signature must have.
-    const NAME: &'static str;
     const CONTENT_TYPE: &'static str;
     /// The name of the JSON members that hold binary data, if the service accepts CBOR. `None` for
     /// a service that accepts only JSON.
@@ -120,6 +112,17 @@ pub(crate) trait Backend: Send + Sync + 'static {
         body: Bytes,
     ) -> impl Future<Output = JsonResponse> + Send;
 
+    /// Like [`Self::respond`], for a request with [`AccountNames`].
+    fn respond_in_account(
+        self: Arc<Self>,
+        _owner: &Owner,
+        operation: &str,
+        _body: Bytes,
+    ) -> impl Future<Output = JsonResponse> + Send {
+        let text = format!("{operation} needs the names with their account's prefix.");
+        std::future::ready(Self::problem(RequestFailure::Internal, text))
+    }
+
     /// Returns the [topic](Store::watch) of the stream that `GetRecords` or `SubscribeToShard` reads.
     fn topic(body: &[u8]) -> Option<String>;
 
@@ -132,61 +135,27 @@ pub(crate) trait Backend: Send + Sync + 'static {
     fn maintain(self: Arc<Self>) -> impl Future<Output = ()> + Send;
 }
 
-/// The HTTP frontend of a service.
-pub(crate) struct JsonFrontend<B>(Arc<Inner<B>>);
-
-struct Inner<B> {
+/// The frontend of a service.
+pub(crate) struct JsonFrontend<B> {
     backend: Arc<B>,
     large_bodies: Slots,
-    clock: SharedClock,
-    verifier: Verifier,
-    access_key_id: String,
-    secret: SecretKey,
 }
 
-impl<B> Clone for JsonFrontend<B> {
-    fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
-    }
-}
-
-impl<B: Backend> JsonFrontend<B> {
-    /// Creates the frontend for a backend. It accepts only requests that are signed with the given
-    /// access key.
-    pub(crate) fn new(
-        backend: B,
-        access_key_id: String,
-        secret: Secret,
-        node_env: &NodeEnv,
-    ) -> Self {
-        let scope = Scope {
-            service: B::NAME.to_owned(),
-            region: None,
-        };
-        Self(Arc::new(Inner {
-            backend: Arc::new(backend),
-            large_bodies: Slots::new(LARGE_BODIES),
-            clock: Arc::clone(&node_env.clock),
-            verifier: Verifier::new(scope),
-            access_key_id,
-            secret: SecretKey::new(secret.0),
-        }))
-    }
-
-    /// Does the service's background work until the server shuts down.
-    pub(crate) async fn maintain(self, token: CancellationToken) {
-        let backend = Arc::clone(&self.0.backend);
-        token.run_until_cancelled(backend.maintain()).await;
-    }
-}
-
-/// A request whose signature has been verified. The body is JSON.
-struct VerifiedRequest {
+/// A request that was read completely. The body is JSON.
+struct JsonRequest {
     owner: Owner,
+    names: Option<AccountNames>,
     operation: String,
     body: Bytes,
     /// The longest time that this request waits for a stream record.
     wait: Duration,
+}
+
+/// Reads the body of a request. The error is a message for the client.
+fn read_body(body: StorageBody) -> BoxFuture<'static, Result<Bytes, String>> {
+    let collecting = Limited::new(body, BODY_MAX_BYTES).collect();
+    let read = collecting.map_ok(Collected::to_bytes);
+    Box::pin(read.map_err(|error| error.to_string()))
 }
 
 /// Whether a response has no records and more may come.
@@ -196,72 +165,74 @@ fn is_empty(response: &str) -> bool {
     response.contains(r#""Records":[]"#) && has_next()
 }
 
-impl<B: Backend> Service<Request<Incoming>> for JsonFrontend<B> {
-    type Response = Response<Either<Full<Bytes>, EventStreamBody>>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
-
-    fn call(&self, request: Request<Incoming>) -> Self::Future {
-        let inner = Arc::clone(&self.0);
-        Box::pin(async move {
-            let (parts, body) = request.into_parts();
-            let form = WireFormat::of::<B>(&parts.headers);
-            let length = body.size_hint().upper();
-            let _slot = if length.is_none_or(|length| length > SMALL_BODY_MAX_BYTES) {
-                let owner = Space::claimed_owner(&parts.headers);
-                Some(inner.large_bodies.acquire(owner).await)
-            } else {
-                None
-            };
-            let (status, text) = match inner.read(&parts, body, form).await {
-                Err(problem) => problem,
-                Ok(requested) => {
-                    let (status, text) = inner.respond(&requested).await;
-                    if status.is_success() && requested.operation == subscription::OPERATION {
-                        return Ok(subscription::begin(inner, form, requested, text).await);
-                    }
-                    (status, text)
-                }
-            };
-            let (status, body, content_type) = match form.write(text).await {
-                Some(body) => (status, body, form.content_type),
-                None => {
-                    let text = "The response cannot be converted to CBOR.".to_owned();
-                    let (status, text) = B::problem(RequestFailure::Internal, text);
-                    (status, Bytes::from(text), B::CONTENT_TYPE)
-                }
-            };
-            let mut response = Response::new(Either::Left(Full::new(body.clone())));
-            if B::HAS_CRC32 {
-                set_crc32(response.headers_mut(), &body);
-            }
-            *response.status_mut() = status;
-            let form = HeaderValue::from_static(content_type);
-            response.headers_mut().insert(CONTENT_TYPE, form);
-            Ok(response)
-        })
+impl<B: Backend> JsonFrontend<B> {
+    pub(crate) fn new(backend: B) -> Self {
+        Self {
+            backend: Arc::new(backend),
+            large_bodies: Slots::new(LARGE_BODIES),
+        }
     }
-}
 
-impl<B: Backend> Inner<B> {
-    /// Reads a request, or returns its response if it is rejected or asks for the accounts' usage.
+    pub(crate) fn backend(&self) -> &Arc<B> {
+        &self.backend
+    }
+
+    /// Does the service's background work until `token` is cancelled.
+    pub(crate) async fn maintain(&self, token: &CancellationToken) {
+        let backend = Arc::clone(&self.backend);
+        token.run_until_cancelled(backend.maintain()).await;
+    }
+
+    pub(crate) async fn call(&self, request: Request<StorageBody>) -> Response<StorageBody> {
+        let (parts, body) = request.into_parts();
+        let form = WireFormat::of::<B>(&parts.headers);
+        let length = body.size_hint().upper();
+        let _slot = if length.is_none_or(|length| length > SMALL_BODY_MAX_BYTES) {
+            let owner = Space::claimed_owner(&parts.headers);
+            Some(self.large_bodies.acquire(owner).await)
+        } else {
+            None
+        };
+
+        let (status, text) = match self.read(&parts, body, form).await {
+            Err(problem) => problem,
+            Ok(requested) => {
+                let (status, text) = requested.execute(&self.backend).await;
+                if status.is_success() && requested.operation == subscription::OPERATION {
+                    let backend = Arc::clone(&self.backend);
+                    return subscription::begin(backend, form, requested, text).await;
+                }
+                (status, text)
+            }
+        };
+
+        let (status, body, content_type) = match form.write(text).await {
+            Some(body) => (status, body, form.content_type),
+            None => {
+                let text = "The response cannot be converted to CBOR.".to_owned();
+                let (status, text) = B::problem(RequestFailure::Internal, text);
+                (status, Bytes::from(text), B::CONTENT_TYPE)
+            }
+        };
+        let mut response = buffered(status, content_type, body.clone());
+        if B::HAS_CRC32 {
+            set_crc32(response.headers_mut(), &body);
+        }
+        response
+    }
+
+    /// Reads a request, or returns its response if it is rejected.
     async fn read(
         &self,
         parts: &Parts,
-        body: Incoming,
+        body: StorageBody,
         form: WireFormat,
-    ) -> Result<VerifiedRequest, JsonResponse> {
+    ) -> Result<JsonRequest, JsonResponse> {
         let unreadable = |text: String| B::problem(RequestFailure::Unreadable, text);
-        let body = Limited::new(body, BODY_MAX_BYTES).collect().await;
-        let body = body.map_err(|error| unreadable(error.to_string()))?;
-        let body = body.to_bytes();
-        self.check(parts, &body)
-            .map_err(|rejected| B::problem(RequestFailure::Denied, rejected.to_string()))?;
-        let store = self.backend.store();
-        if Space::is_report(&parts.headers) {
-            let usage = store.usage_report().await;
-            return Err(usage.map_or_else(|e| store_failure(&e), |text| (StatusCode::OK, text)));
-        }
+        let (body, store) = (
+            read_body(body).await.map_err(unreadable)?,
+            self.backend.store(),
+        );
         let owner = Owner(store.space().owner(&parts.headers));
         let text = |name: &str| parts.headers.get(name)?.to_str().ok();
         let operation = text("x-amz-target").and_then(|target| target.split_once('.'));
@@ -270,27 +241,33 @@ impl<B: Backend> Inner<B> {
         // Harmless: without a valid wait time, the response is immediate.
         let wait = Duration::from_millis(wait.and_then(|wait| wait.parse().ok()).unwrap_or(0));
         let body = form.read(body).await;
-        Ok(VerifiedRequest {
+        Ok(JsonRequest {
             owner,
+            names: parts.extensions.get().copied(),
             operation: operation.to_owned(),
             body: body.ok_or_else(|| unreadable("The body is not valid CBOR.".to_owned()))?,
             wait: wait.min(WAIT_MAX),
         })
     }
+}
 
-    /// Executes an operation. A long-polling request for records is repeated until it finds one or
+impl JsonRequest {
+    /// Executes the operation. A long-polling request for records is repeated until it finds one or
     /// its wait time is over.
-    async fn respond(&self, request: &VerifiedRequest) -> JsonResponse {
-        let once = || {
-            let backend = Arc::clone(&self.backend);
-            backend.respond(&request.owner, &request.operation, request.body.clone())
-        };
-        let may_wait = !request.wait.is_zero() && request.body.len() as u64 <= SMALL_BODY_MAX_BYTES;
-        let Some(topic) = may_wait.then(|| B::topic(&request.body)).flatten() else {
+    async fn execute<B: Backend>(&self, backend: &Arc<B>) -> JsonResponse {
+        if self.names.is_some() {
+            let (backend, body) = (Arc::clone(backend), self.body.clone());
+            return backend
+                .respond_in_account(&self.owner, &self.operation, body)
+                .await;
+        }
+        let once = || Arc::clone(backend).respond(&self.owner, &self.operation, self.body.clone());
+        let may_wait = !self.wait.is_zero() && self.body.len() as u64 <= SMALL_BODY_MAX_BYTES;
+        let Some(topic) = may_wait.then(|| B::topic(&self.body)).flatten() else {
             return once().await;
         };
-        let mut written = self.backend.store().watch(&topic);
-        let until = tokio::time::sleep(request.wait);
+        let mut written = backend.store().watch(&topic);
+        let until = tokio::time::sleep(self.wait);
         tokio::pin!(until);
         loop {
             let (status, text) = once().await;
@@ -303,17 +280,5 @@ impl<B: Backend> Inner<B> {
                 _ = written.changed() => tokio::time::sleep(WRITES).await,
             }
         }
-    }
-
-    fn check(&self, parts: &Parts, body: &[u8]) -> Result<(), ApiError> {
-        let now = i128::from(self.clock.unix_ms()) * 1_000_000;
-        let now =
-            OffsetDateTime::from_unix_timestamp_nanos(now).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-        let secret =
-            |id: &str, _: Option<&str>| (id == self.access_key_id).then(|| self.secret.clone());
-        self.verifier
-            .begin(parts, secret, now)?
-            .finish(&digest(body))
-            .map(drop)
     }
 }

@@ -22,16 +22,15 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hearth_node::blocking;
 use hearth_node::clock::SharedClock;
-use hearth_node::{NodeEnv, blocking};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use shards::Shard;
 use tokio::sync::Notify;
 
-use crate::Options;
-use crate::json::{Backend, JsonFrontend, JsonResponse, Owner, RequestFailure, store_failure};
+use crate::json::{Backend, JsonResponse, Owner, RequestFailure, store_failure};
 use crate::space::{BLOCK_BYTES, MANAGEMENT};
 use crate::store::schema::{Table, Type};
 use crate::store::usage::Resource;
@@ -388,16 +387,6 @@ const OPERATIONS: [(&str, Handler); 33] = [
     ("UpdateStreamMode", streams::set_mode),
 ];
 
-/// Returns the frontend of the streams in a store.
-pub(crate) fn open(options: &Options, store: Store, node_env: &NodeEnv) -> JsonFrontend<Streams> {
-    JsonFrontend::new(
-        Streams::new(options, store, Arc::clone(&node_env.clock)),
-        options.access_key_id.clone(),
-        options.secret_access_key.clone(),
-        node_env,
-    )
-}
-
 /// Returns the members of a request.
 async fn parse(body: Bytes) -> Result<Map<String, Value>, KinesisError> {
     let is_small = body.len() <= INLINE_MAX_BYTES;
@@ -413,12 +402,12 @@ async fn parse(body: Bytes) -> Result<Map<String, Value>, KinesisError> {
 }
 
 impl Streams {
-    fn new(options: &Options, store: Store, clock: SharedClock) -> Self {
+    pub(crate) fn new(store: Store, region: &str, account: &str, clock: SharedClock) -> Self {
         Self {
             store,
             clock,
-            region: options.region.clone(),
-            account: options.account.clone(),
+            region: region.to_owned(),
+            account: account.to_owned(),
             has_garbage: Notify::new(),
         }
     }
@@ -498,7 +487,6 @@ struct ReaderInput {
 }
 
 impl Backend for Streams {
-    const NAME: &'static str = "kinesis";
     const CONTENT_TYPE: &'static str = "application/x-amz-json-1.1";
     const BLOB: Option<&'static str> = Some("Data");
 
@@ -514,7 +502,7 @@ impl Backend for Streams {
 
     fn topic(body: &[u8]) -> Option<String> {
         // Harmless: the request is executed once, and reports what is wrong with it.
-        let input: ReaderInput = serde_json::from_slice(body).ok()?;
+        let input: ReaderInput = hearth_bounded::json::from_slice(body).ok()?;
         match input.iterator {
             Some(iterator) => records::read(&iterator).map(|[stream, ..]| id_topic(stream)),
             None => name_in_arn(&input.consumer?).map(stream_key),
@@ -527,7 +515,6 @@ impl Backend for Streams {
 
     fn problem(problem: RequestFailure, text: String) -> JsonResponse {
         let (status, kind) = match problem {
-            RequestFailure::Denied => (StatusCode::BAD_REQUEST, "AccessDeniedException"),
             RequestFailure::Unreadable => (StatusCode::BAD_REQUEST, "SerializationException"),
             RequestFailure::Internal => (StatusCode::INTERNAL_SERVER_ERROR, "InternalFailure"),
         };

@@ -1,65 +1,52 @@
-//! The S3, DynamoDB and Kinesis servers. They keep everything in one store, which is a SQLite file
-//! or PostgreSQL. Gateways forward client requests to them.
-//! - `node` is the storage role: all three servers behind one port with mutual TLS.
-//! - `embedded` runs them for `hearth up`, each on a port on loopback.
+//! S3, DynamoDB and Kinesis. They keep everything in one store, which is a SQLite file or PostgreSQL.
+//! - `services` is the three together. A gateway calls them after it has authorized a request.
+//! - `embedded` opens them for `hearth up`, and `node` for the storage role.
+//! - `server` and `router` serve them to other processes.
 //! - `store` is the database below all three, and `backup` writes and reads its backups.
 //! - `s3` stores buckets and objects.
 //! - `dynamodb` stores tables and their streams.
 //! - `kinesis` stores data streams.
 //! - `limits` bounds a request before a parser gets it.
 //! - `space` divides the disk among the accounts.
-//! - `json` is what DynamoDB and Kinesis share, and `server` accepts connections for all.
+//! - `json` is what DynamoDB and Kinesis share.
 
 pub mod backup;
 mod dynamodb;
 pub mod embedded;
 mod json;
 mod kinesis;
-pub mod limits;
+mod limits;
 pub mod node;
+mod router;
 mod s3;
 mod server;
+mod services;
 mod space;
 mod store;
 
 use std::io;
 
-use hearth_node::config::Secret;
 use hearth_node::listen::ListenError;
-use serde::{Deserialize, Serialize};
 
+pub use self::dynamodb::TableOwner;
 pub use self::s3::{ContentOptions, ObjectServerOptions};
+pub use self::services::{ResponseBody, Storage};
+pub use self::space::MANAGEMENT;
 pub use self::store::restore::StoreState;
 pub use self::store::{PostgresOptions, Store, StoreError, StoreIdentity};
 
 /// The directory of the objects' contents, beside a SQLite store.
 const OBJECTS: &str = "objects";
 
-/// The options that all servers share.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Options {
-    /// The port on loopback. 0 picks a free one.
-    pub port: u16,
-    /// The region and the account in ARNs.
-    pub region: String,
-    pub account: String,
-    /// The only access key that the servers accept. The next field is its secret.
-    pub access_key_id: String,
-    pub secret_access_key: Secret,
-    /// The keys that protect the secret from which file encryption keys are derived. The first key
-    /// encrypts that secret, and any of them can decrypt it.
-    pub sealing_keys: Vec<Secret>,
-}
-
-/// A service that a server of this crate offers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A service of this crate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Service {
     S3,
     DynamoDb,
     Kinesis,
 }
 
-/// The reason why a server cannot start.
+/// The reason why the services cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error("its directory")]

@@ -3,8 +3,6 @@
 
 use std::collections::BTreeMap;
 
-/// The stack for threads that run the servers. Requests within the limits need a small part of it.
-pub const STACK_BYTES: usize = 64 << 20;
 /// The largest XML document: 10,000 parts with their checksums, or 1,000 long keys.
 pub(crate) const XML_MAX_BYTES: usize = 8 << 20;
 const XML_TAGS_MAX: usize = 120_000;

@@ -1,18 +1,15 @@
-//! The storage role: the three servers behind one port, which speaks HTTP/1.1 over the cluster's
+//! The storage role: the three services behind one port, which speaks HTTP/1.1 over the cluster's
 //! mutual TLS. A header selects the API, and the caller's certificate decides whether it may use it.
 //! `hearth_aws_client::StorageNodeClient` is the client.
 
 mod options;
-pub(crate) mod router;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
 use hearth_node::NodeEnv;
 use hearth_node::admin::AdminServer;
-use hearth_node::config::Secret;
 use hearth_node::credentials::{ClusterKey, KeyPurpose};
 use hearth_node::data_dir::{DataDir, DataDirError, DataDirOwner, write_atomic};
 use hearth_node::disk::DiskBudget;
@@ -26,9 +23,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 pub use self::options::NodeOptions;
-use self::router::Router;
-use crate::backup::BackupSender;
-use crate::{Options, StartError, Store, StoreError, StoreIdentity, dynamodb, kinesis, s3, server};
+use crate::router::Router;
+use crate::services::Options;
+use crate::{StartError, Storage, Store, StoreError, StoreIdentity, server};
 
 /// The directory, in a node's data directory, with the SQLite store and the objects' contents.
 pub(crate) const DATA: &str = "data";
@@ -44,9 +41,6 @@ const SHUTDOWN_LIMIT: Duration = Duration::from_secs(10);
 pub struct NodeKeys {
     /// The cluster key. It protects the secret of the objects' keys.
     pub cluster_key: ClusterKey,
-    /// The access key with which gateways sign their requests. The next field is its secret.
-    pub access_key_id: String,
-    pub secret_access_key: Secret,
     /// The id of the store that the cluster remembers. It overrides the one that the node remembers.
     pub store_id: Option<String>,
 }
@@ -131,45 +125,28 @@ pub async fn start(
     admin.spawn(node_env.net.listen(options.admin_listen).await?, &shutdown);
     let store = Box::pin(open_store(options, keys.store_id, node_env)).await?;
     let common = Options {
-        port: 0,
         region: options.region.clone(),
         account: options.account_id.clone(),
-        access_key_id: keys.access_key_id,
-        secret_access_key: keys.secret_access_key,
         sealing_keys: keys.cluster_key.storage_keys(KeyPurpose::Objects),
+        contents: options.contents(),
     };
-    let s3 = Box::pin(s3::open(
-        &common,
-        options.contents(),
-        store.clone(),
-        node_env,
-    ))
-    .await;
-    let s3 = s3.map_err(NodeError::S3)?;
-    let dynamodb = dynamodb::open(&common, store.clone(), node_env);
-    let kinesis = kinesis::open(&common, store.clone(), node_env);
+    let storage = Storage::open(&common, store.clone(), node_env).await;
+    let storage = storage.map_err(NodeError::S3)?;
+
     let listener = tls
         .net(tcp, NodeRole::Storage)
         .listen(options.listen)
         .await?;
     let addr = listener.local_addr();
     shutdown.spawn("tls", tls.watch(shutdown.token()));
-    shutdown.spawn("store", store.clone().maintain(shutdown.token()));
-    shutdown.spawn("s3", s3.clone().maintain(shutdown.token()));
-    shutdown.spawn("dynamodb", dynamodb.clone().maintain(shutdown.token()));
-    shutdown.spawn("kinesis", kinesis.clone().maintain(shutdown.token()));
+    shutdown.spawn("storage", storage.clone().maintain(shutdown.token()));
     let help = "Requests to this storage node, by API and class of the status";
-    let router = Arc::new(Router {
-        backups: BackupSender::new(store.clone(), s3.contents()),
-        s3,
-        dynamodb,
-        kinesis,
-        scope: options.scope(),
-        store: store.clone(),
+    let router = Router {
+        storage,
+        token: None,
         requests: metrics.register_counters("storage_requests", help),
-    });
-    let service_for = move |caller| Arc::clone(&router).service_for(caller);
-    shutdown.spawn("http", server::run(listener, service_for, shutdown.token()));
+    };
+    shutdown.spawn("http", server::run(listener, router, shutdown.token()));
     health.set_ready("storage", true, "serving");
     let store_id = store.id().to_owned();
     shutdown.spawn(

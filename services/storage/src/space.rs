@@ -1,4 +1,4 @@
-//! The disk space that the three servers share. A write that adds data must fit the machine's
+//! The disk space that the three services share. A write that adds data must fit the machine's
 //! budget, the account's quota and the account's fair share. Reads and deletions need no space.
 //! The store counts the bytes. `ballast` keeps deletions working on a file system that something else has filled.
 
@@ -19,7 +19,7 @@ use self::ballast::Ballast;
 /// value `*` asks for the usage of all accounts instead. Gateways replace a client's value.
 const OWNER: &str = "x-hearth-owner";
 /// The name of the management account as an owner.
-pub(crate) const MANAGEMENT: &str = "management";
+pub const MANAGEMENT: &str = "management";
 /// The size of a block of the file system, which is the least that a write needs.
 pub(crate) const BLOCK_BYTES: u64 = 4_096;
 
@@ -131,7 +131,7 @@ impl Space {
         self.0.ledger.lock()
     }
 
-    /// Returns the owner that an authenticated request names, and records its quota.
+    /// Returns the owner that a request names, and records its quota.
     pub(crate) fn owner(&self, headers: &HeaderMap) -> Option<String> {
         let text = headers.get(OWNER)?.to_str().ok()?;
         let (owner, quota) = text.split_once(':').unwrap_or((text, ""));
@@ -139,7 +139,7 @@ impl Space {
         Some(owner.to_owned())
     }
 
-    /// Returns the account that a request names. It records nothing, so it may precede authentication.
+    /// Returns the account that a request names. It records nothing.
     pub(crate) fn claimed_owner(headers: &HeaderMap) -> &str {
         let text = headers.get(OWNER).and_then(|value| value.to_str().ok());
         let owner = text.and_then(|text| text.split(':').next());

@@ -310,7 +310,7 @@ def test_an_integration_reaches_no_port_of_the_cluster(cluster, http):
         # The server gets the path that was authorized: it is not decoded twice.
         assert [through(host, path) for path in ("/9", "/9%3F", "/%2539")] == [200, 404, 404]
     ports = listening_ports(cluster.process.pid)
-    assert len(ports) >= 9, "two ports of each role, and three of embedded storage"
+    assert len(ports) >= 7, "two ports of each role, and one of the storage"
     for port in ports:
         for host in ("127.0.0.1", "localhost", "0.0.0.0", "[::ffff:127.0.0.1]", "2130706433"):
             assert through(f"{host}:{port}", "/metrics") == 500, (host, port)

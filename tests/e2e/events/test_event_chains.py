@@ -6,7 +6,6 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from botocore.exceptions import ClientError
 
-from support.at_rest import holders
 from support.harness import Cluster, create, hearth, invoke, log_messages, permit_service, until
 from support.iam import TRUST, document
 from support.metrics import metric
@@ -143,7 +142,7 @@ def test_loops_through_each_service_are_stopped_after_sixteen_runs(cluster, aws,
     # The message that would go on with the loop stays in its queue.
     text = "messages would continue a recursive loop"
     until(
-        lambda: text in cluster.output() or holders(text, cluster.data / "logs"),
+        lambda: text in cluster.output(),
         "the loop of sqs ends",
         timeout=120,
     )

@@ -294,10 +294,8 @@ def test_a_member_that_the_server_ignores_does_not_hide_attributes(cluster, root
         params["body"] = params["body"].replace(b'"Key"', b'"AttributesToGet": ["id"], "Key"')
 
     client.meta.events.register("before-call.dynamodb.TransactGetItems", add_member)
-    code, message = error_of(
-        client.transact_get_items, TransactItems=[{"Get": {"TableName": name, "Key": {"id": {"S": "a"}}}}]
-    )
-    assert code == "ValidationException" and "AttributesToGet" in message
+    get = {"TableName": name, "Key": {"id": {"S": "a"}}}
+    assert is_denied(client.transact_get_items, TransactItems=[{"Get": get}])
 
 
 def test_the_policy_of_a_topic_decides_about_alarms(root, name):

@@ -5,7 +5,6 @@ import re
 import pytest
 
 from support.async_invoke import destinations, send
-from support.at_rest import holders
 from support.errors import refused
 from support.harness import Cluster, create, invoke, until
 from support.metrics import lambda_sum
@@ -124,7 +123,4 @@ def test_two_that_tell_each_other_of_their_failures_end_too(cluster, client, nam
         destinations(client, each, retries=0, OnFailure=other)
     send(client, name, {"n": 0})
     text = "it is a part of the recursive loop that was stopped"
-    until(
-        lambda: text in cluster.output() or holders(text, cluster.data / "logs"),
-        "its end is said",
-    )
+    until(lambda: text in cluster.output(), "its end is said")

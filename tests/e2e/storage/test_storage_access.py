@@ -14,9 +14,8 @@ import pytest
 from botocore.exceptions import ClientError
 
 from support.errors import refused
-from support.harness import Cluster, alive, create, until, zipped
+from support.harness import Cluster, alive, collected_if, create, until, zipped
 from support.principals import error_of
-from support.storage_role import RoleCluster
 
 TABLE = "arn:aws:dynamodb:us-east-1:000000000000:table/"
 STREAM = "arn:aws:kinesis:us-east-1:000000000000:stream/"
@@ -503,8 +502,7 @@ def test_a_key_cannot_be_bypassed_by_lambda_or_by_ending_the_encryption(cluster)
     cluster.client().publish_layer_version(LayerName="keyed", Content=code)
 
 
-def test_no_expression_and_no_crash_of_the_storage_ends_the_cluster(cluster):
-    """This test is the last one, because it kills the cluster of this module."""
+def test_no_expression_ends_the_process_that_parses_it(cluster):
     table(cluster, "limits")
     db, pid = cluster.client(service="dynamodb"), cluster.storage_pid()
     scan = {"TableName": "limits", "ExpressionAttributeValues": {":v": ALICE["id"]}}
@@ -519,11 +517,21 @@ def test_no_expression_and_no_crash_of_the_storage_ends_the_cluster(cluster):
             refused(db.execute_statement, Statement="SELECT * FROM limits WHERE " + text).code == "ValidationException"
         )
     assert db.scan(FilterExpression="(" * 140 + "id = :v" + " OR id = :v)" * 140, **scan)["Count"] == 1
+    # These are the deepest that the parser accepts, and it runs on the stack of any thread.
+    deepest = "if_not_exists(a," * 220 + ":v" + ")" * 220
+    db.update_item(Key=ALICE, UpdateExpression=f"SET b = {deepest}", **scan)
+    assert db.scan(FilterExpression="NOT(" * 299 + "id = :v" + ")" * 299, **scan)["ScannedCount"] > 0
     assert cluster.storage_pid() == pid
-    if isinstance(cluster, RoleCluster):
-        return  # Only `hearth up` supervises its servers.
-    os.kill(pid, signal.SIGKILL)
-    assert until(lambda: db.get_item(TableName="limits", Key=ALICE), "the storage is back")["Item"]
-    pid = cluster.storage_pid()
-    cluster.kill_everything()
-    until(lambda: not alive(pid), "the storage exits with its parent")
+
+
+@collected_if(not os.environ.get("HEARTH_TEST_STORAGE_ROLE"))
+def test_gateways_in_several_processes_share_a_storage_that_survives_a_crash(tmp_path):
+    with Cluster(tmp_path, gateways=2) as cluster:
+        table(cluster, "shared")
+        db, pid = cluster.client(cluster.info["endpoints"][1], service="dynamodb"), cluster.storage_pid()
+        assert pid != cluster.process.pid
+        os.kill(pid, signal.SIGKILL)
+        assert until(lambda: db.get_item(TableName="shared", Key=ALICE), "the storage is back")["Item"]
+        pid = cluster.storage_pid()
+        cluster.kill_everything()
+        until(lambda: not alive(pid), "the storage exits with its parent")

@@ -20,8 +20,6 @@ mod calculate;
 mod cidr;
 #[path = "../../../services/storage-proxy/src/document.rs"]
 mod document;
-#[path = "../../../services/storage-proxy/src/expression.rs"]
-mod expression;
 #[path = "../../../services/cloudformation/src/foreach.rs"]
 mod foreach;
 #[path = "../../../services/cloudformation/src/functions.rs"]
@@ -30,8 +28,6 @@ mod functions;
 mod insights;
 #[path = "../../../services/cloudwatch/src/math.rs"]
 mod math;
-#[path = "../../../services/storage-proxy/src/partiql.rs"]
-mod partiql;
 #[path = "../../../services/stepfunctions/src/language/mod.rs"]
 mod states;
 mod targets;

@@ -14,7 +14,7 @@ use hearth_kit::schedule::{Schedule, Utc};
 use serde_json::{Map, Value, json};
 
 use crate::functions::{OutputBudget, ResolveContext, ResolveError};
-use crate::{calculate, document, expression, foreach, functions, math, partiql, states};
+use crate::{calculate, document, foreach, functions, math, states};
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
@@ -273,15 +273,10 @@ pub(crate) fn metric_math(input: &[u8]) {
 }
 
 /// Fuzzes DynamoDB expressions and PartiQL. The input's fields are an expression or a statement,
-/// and the JSON of its request. The text goes to both of its parsers: the gateway's, which derives
-/// the required permissions, and the embedded server's, which evaluates it on an item.
+/// and the JSON of its request. A request gives its permissions, and is evaluated on an item.
 pub(crate) fn dynamodb(input: &[u8]) {
     let [text, body] = fields(input);
-    let request = document::Json::parse(body.as_bytes()).unwrap_or(document::Json::Null);
-    if let Some(tokens) = expression::of_expression(&text, &request) {
-        expression::leading_keys(&tokens, "id");
-    }
-    partiql::parse(&text, request.get("Parameters").elements());
+    drop(document::Json::parse(body.as_bytes()));
 
     let with = |member: &str| {
         let (key, values) = (json!({"id": {"S": "a"}}), json!({":v": {"S": "a"}}));
@@ -298,6 +293,11 @@ pub(crate) fn dynamodb(input: &[u8]) {
         ("TransactWriteItems", body.clone()),
         ("UpdateItem", body),
     ] {
+        if let Ok(Some(request)) = hearth_dynamodb::DataRequest::parse(operation, body.as_bytes()) {
+            for access in request.accesses().into_iter().flatten() {
+                drop((access.attributes(), access.leading_keys("id")));
+            }
+        }
         drop(evaluate_dynamodb(operation, &body));
     }
 }

@@ -32,7 +32,7 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ("crates/routing", "core proto node link kit records"),
     (
         "gateway",
-        "core proto node link routing oci-registry aws-protocol aws-client kit records traces api",
+        "core proto node link routing oci-registry aws-protocol aws-client kit records traces api storage",
     ),
     (
         "cli",
@@ -77,7 +77,7 @@ const MAY_ALSO: &[(&str, &str)] = &[
     ("services/sns", "traces"),
     (
         "services/storage-proxy",
-        "aws-client kms node routing s3events",
+        "aws-client dynamodb kms node routing s3events storage",
     ),
     ("services/stepfunctions", "events"),
     ("services/sts", "iam node"),

@@ -177,7 +177,8 @@ async fn respond(
 /// not signed.
 fn check(parts: &Parts, body: &[u8]) -> Result<Option<(String, String)>, String> {
     let Some(service) = sigv4::claimed_service(parts) else {
-        let is_spoilt = parts.headers.contains_key("authorization");
+        let authorization = parts.headers.get("authorization");
+        let is_spoilt = authorization.is_some_and(|value| !value.as_bytes().starts_with(b"Bearer"));
         return if is_spoilt {
             Err("an authorization without a signature".to_owned())
         } else {
@@ -188,7 +189,11 @@ fn check(parts: &Parts, body: &[u8]) -> Result<Option<(String, String)>, String>
         service: service.clone(),
         region: None,
     };
-    let secret = |key_id: &str, _: Option<&str>| (key_id == KEY_ID).then(|| SecretKey::new(SECRET));
+    let secret = |key_id: &str, _: Option<&str>| match key_id {
+        KEY_ID => Some(SecretKey::new(SECRET)),
+        "hearth-up" => Some(SecretKey::new("authenticated-by-mutual-tls")),
+        _ => None,
+    };
     let now = OffsetDateTime::from_unix_timestamp(i64::try_from(NOW_MS / 1_000).unwrap()).unwrap();
     let digest = sigv4::digest(body);
     sigv4::verify(&scope, parts, &digest, secret, now)

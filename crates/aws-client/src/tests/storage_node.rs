@@ -14,10 +14,10 @@ use hearth_node::net::{Net, NetListener, NetStream, TcpNet};
 use http::Request;
 use tokio::task::JoinHandle;
 
-use super::server::{Server, responds};
+use super::server::{NOW_MS, Server, responds};
 use super::{BUCKET, sender, services};
 use crate::hold::HoldingClient;
-use crate::{Body, ObjectName, Service, StorageNodeClient};
+use crate::{Body, ObjectName, StorageNodeClient};
 
 #[derive(Debug, Default)]
 struct SwitchedNet {
@@ -40,9 +40,11 @@ impl Net for SwitchedNet {
     }
 }
 
+/// Returns a client that sends no pings, because it has a token.
 fn node(server: &Server, net: &Arc<SwitchedNet>) -> StorageNodeClient {
     let address = server.url().replace("http://", "");
-    StorageNodeClient::new(net.clone(), &address, String::new())
+    let node = StorageNodeClient::new(net.clone(), &address, String::new());
+    node.with_token("token").unwrap()
 }
 
 /// A client whose node is down at first.
@@ -69,7 +71,10 @@ impl Fixture {
     fn put(&self, account: &'static str, bytes: usize) -> JoinHandle<Result<(), String>> {
         let request = Request::put("http://storage/b/k").body(Body::from(vec![7_u8; bytes]));
         let (client, request) = (Arc::clone(&self.client), request.unwrap());
-        tokio::spawn(async move { client.send("s3", account, request).await.map(drop) })
+        tokio::spawn(async move {
+            let sent = client.send("s3", account, request).await;
+            sent.map(drop).map_err(|failure| failure.to_string())
+        })
     }
 
     async fn two_more_refusals(&self) {
@@ -86,6 +91,24 @@ impl Fixture {
 
     fn start_node(&self) {
         self.net.is_up.store(true, Ordering::SeqCst);
+    }
+}
+
+#[tokio::test]
+async fn only_a_node_of_an_earlier_build_gets_a_signature() {
+    for (ping_status, is_signed) in [(200, false), (400, true)] {
+        let server = Server::start([responds(ping_status, ""), responds(200, "")]).await;
+        let address = server.url().replace("http://", "");
+        let node = StorageNodeClient::new(Arc::new(TcpNet), &address, String::new());
+        let client = HoldingClient::new(node, Arc::new(ManualClock::new(NOW_MS)));
+        let request = Request::put("http://storage/b/k").body(Body::from("content"));
+        client.send("s3", "red", request.unwrap()).await.unwrap();
+        let seen = server.take_requests();
+        assert_eq!((seen.len(), &*seen[1].body), (2, &b"content"[..]));
+        assert_eq!(
+            seen[1].parts.headers.contains_key("authorization"),
+            is_signed
+        );
     }
 }
 
@@ -152,7 +175,8 @@ async fn a_write_with_an_unknown_outcome_is_not_repeated_but_a_read_is() {
     let (server, net) = (Server::start(script).await, Arc::<SwitchedNet>::default());
     net.is_up.store(true, Ordering::SeqCst);
     let (mut services, sender) = (services(&server), sender());
-    services.use_storage_node(&[Service::S3], &node(&server, &net));
+    services.endpoints.clear();
+    services.use_storage_node(node(&server, &net));
     let written = services.put_object(&sender, BUCKET, "k", Bytes::new());
     assert!(written.await.is_err());
     assert_eq!(server.take_requests().len(), 1);

@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 
 pub(crate) use self::condition::{Comparator, Condition, Operand};
 use self::parser::{Bindings, Parser};
-pub(crate) use self::partiql::{Ordering, Select, Statement, Verb};
+pub(crate) use self::partiql::{Ordering, Select, Statement, TableName, Verb};
 use self::placeholders::Placeholders;
 pub(crate) use self::projection::Projection;
 pub(crate) use self::update::Update;

@@ -33,7 +33,6 @@ static RESERVED_WORDS: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
         .collect()
 });
 const EXPRESSION_KEYWORDS: &str = "ADD AND BETWEEN DELETE IN NOT OR REMOVE SET";
-/// They include all words that the gateway does not count as attributes when it evaluates a policy.
 const PARTIQL_KEYWORDS: &str = "ADD AND ASC BETWEEN BY CASE DELETE DESC FALSE FROM IN INSERT INTO IS \
     LIKE MISSING NOT NULL OR ORDER REMOVE RETURNING SELECT SET TRUE UPDATE VALUE WHERE";
 /// The types that PartiQL's `IS` can test for, with their descriptors.

@@ -1,6 +1,7 @@
 //! PartiQL's statements. Source:
 //! <https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/ql-reference.statements.html>
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::parser::{Bindings, Parser};
@@ -11,12 +12,19 @@ use crate::{AttributeValue, Item, Result};
 
 #[derive(Debug)]
 pub(crate) struct Statement {
-    pub(crate) table: String,
+    pub(crate) table: TableName,
     pub(crate) verb: Verb,
     /// The `WHERE` clause.
     pub(crate) condition: Option<Condition>,
     /// The `RETURNING` clause.
     pub(crate) return_values: ReturnValues,
+}
+
+#[derive(Debug)]
+pub(crate) struct TableName {
+    pub(crate) name: String,
+    /// Its bytes in the statement, with any quotes.
+    pub(crate) span: Range<usize>,
 }
 
 #[derive(Debug)]
@@ -63,9 +71,9 @@ impl Statement {
         })
     }
 
-    fn new(table: &str, verb: Verb) -> Self {
+    fn new(table: TableName, verb: Verb) -> Self {
         Self {
-            table: table.to_owned(),
+            table,
             verb,
             condition: None,
             return_values: ReturnValues::None,
@@ -79,9 +87,9 @@ fn statement(parser: &mut Parser<'_>) -> ParseResult<Statement> {
     } else if parser.accept("INSERT") {
         insert(parser)?
     } else if parser.accept("UPDATE") {
-        let table = parser.name()?;
+        let table = table_name(parser)?;
         let update = Update::parse(parser)?;
-        with_write_clauses(parser, Statement::new(&table, Verb::Update(update)))?
+        with_write_clauses(parser, Statement::new(table, Verb::Update(update)))?
     } else if parser.accept("DELETE") {
         delete(parser)?
     } else {
@@ -91,13 +99,21 @@ fn statement(parser: &mut Parser<'_>) -> ParseResult<Statement> {
     Ok(statement)
 }
 
+fn table_name(parser: &mut Parser<'_>) -> ParseResult<TableName> {
+    let token = parser.peek();
+    Ok(TableName {
+        name: parser.name()?.to_string(),
+        span: token.start..token.start + token.text.len(),
+    })
+}
+
 fn select(parser: &mut Parser<'_>) -> ParseResult<Statement> {
     parser.expect("SELECT")?;
     let projection = (!parser.accept("*"))
         .then(|| Projection::parse(parser))
         .transpose()?;
     parser.expect("FROM")?;
-    let table = parser.name()?;
+    let table = table_name(parser)?;
     let index = parser.accept(".").then(|| parser.name()).transpose()?;
     let condition = where_clause(parser)?;
 
@@ -117,7 +133,7 @@ fn select(parser: &mut Parser<'_>) -> ParseResult<Statement> {
     Ok(Statement {
         condition,
         ..Statement::new(
-            &table,
+            table,
             Verb::Select(Select {
                 index,
                 projection,
@@ -142,22 +158,22 @@ fn exists(parser: &mut Parser<'_>) -> ParseResult<Statement> {
 
 fn insert(parser: &mut Parser<'_>) -> ParseResult<Statement> {
     parser.expect("INTO")?;
-    let table = parser.name()?;
+    let table = table_name(parser)?;
     parser.expect("VALUE")?;
     // A parameter cannot be the whole item, because policies are evaluated on the text's attributes.
     if !parser.peek().is("{") {
         return Err(parser.syntax_error());
     }
     match Arc::unwrap_or_clone(parser.value()?) {
-        AttributeValue::Map(item) => Ok(Statement::new(&table, Verb::Insert(item))),
+        AttributeValue::Map(item) => Ok(Statement::new(table, Verb::Insert(item))),
         _ => Err(parser.syntax_error()),
     }
 }
 
 fn delete(parser: &mut Parser<'_>) -> ParseResult<Statement> {
     parser.expect("FROM")?;
-    let table = parser.name()?;
-    let statement = with_write_clauses(parser, Statement::new(&table, Verb::Delete))?;
+    let table = table_name(parser)?;
+    let statement = with_write_clauses(parser, Statement::new(table, Verb::Delete))?;
     if !matches!(
         statement.return_values,
         ReturnValues::None | ReturnValues::AllOld

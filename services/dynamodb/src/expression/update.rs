@@ -78,6 +78,30 @@ impl Update {
         self.0.iter().map(|(path, _)| &*path.attribute)
     }
 
+    /// Returns the top-level attributes that the update changes or reads.
+    pub(crate) fn named_attributes(&self) -> Vec<&str> {
+        let (mut names, mut terms) = (Vec::from_iter(self.attributes()), Vec::new());
+        for (_, action) in &self.0 {
+            if let UpdateAction::Set(term) = action {
+                terms.push(term);
+            }
+        }
+        while let Some(term) = terms.pop() {
+            match term {
+                Term::Path(path) => names.push(&path.attribute),
+                Term::Value(_) => {}
+                Term::IfNotExists(path, default) => {
+                    names.push(&path.attribute);
+                    terms.push(default);
+                }
+                Term::ListAppend(both) | Term::Sum(both) | Term::Difference(both) => {
+                    terms.extend(both.iter());
+                }
+            }
+        }
+        names
+    }
+
     /// Whether the update can only take something from an item. Then it creates none.
     pub(crate) fn only_removes(&self) -> bool {
         let removes = |(_, action): &(Path, UpdateAction)| {

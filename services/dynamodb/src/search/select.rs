@@ -14,7 +14,7 @@ use crate::keys::{KeyComparison, KeyOperator, KeySchema, Range, equal_value};
 use crate::model::ExecuteStatementInput;
 use crate::response::to_raw;
 use crate::schema::statement_key_mismatch;
-use crate::{Result, Scalar, SearchRequest};
+use crate::{AttributeValue, Result, Scalar, SearchRequest};
 
 /// The most ranges of a statement. If its sort keys would give more, it reads whole partitions.
 const ALTERNATIVES_MAX: usize = 100;
@@ -42,9 +42,7 @@ pub(super) fn ranges(
     }
 
     // Policies rely on this: a statement that names its partitions never reads another one.
-    let is_partition = |one: &KeyComparison<'_>| {
-        one.attribute == partition.name && one.operator == KeyOperator::Equal
-    };
+    let is_partition = |one: &KeyComparison<'_>| is_equality(one, &partition.name);
     let partitions = filter.map_or_else(
         || Some(unrestricted()),
         |filter| alternatives(filter, &is_partition),
@@ -131,6 +129,20 @@ fn in_order(
         found.into_iter().map(|(_, range)| range).collect(),
         is_forward,
     ))
+}
+
+fn is_equality(one: &KeyComparison<'_>, attribute: &str) -> bool {
+    one.attribute == attribute && one.operator == KeyOperator::Equal
+}
+
+/// Returns the values of a partition key to which a condition restricts its items, if it does.
+pub(crate) fn partition_values<'a>(
+    condition: &'a Condition,
+    partition_key: &str,
+) -> Option<Vec<&'a AttributeValue>> {
+    let found = alternatives(condition, &|one| is_equality(one, partition_key))?;
+    let values = found.iter().flatten().map(|one| one.value);
+    Some(values.collect()).filter(|values: &Vec<_>| !values.is_empty())
 }
 
 fn negates_key(condition: &Condition, keys: &KeySchema) -> bool {

@@ -1,32 +1,25 @@
-//! Sends backups over HTTP. A storage node does that on its own port. The servers of `hearth up`
-//! share a port on loopback for it, which accepts a bearer token.
+//! Sends backups over HTTP. `router` decides who may have one.
 
 use std::convert::Infallible;
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aws_lc_rs::constant_time::verify_slices_are_equal;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, future, stream};
 use hearth_node::blocking;
-use hearth_node::config::Secret;
-use hearth_node::net::NetListener;
-use http::header::AUTHORIZATION;
-use http::{HeaderValue, Request, Response, StatusCode};
+use http::{HeaderValue, Response, StatusCode};
 use http_body_util::StreamBody;
-use hyper::body::{Frame, Incoming};
-use hyper::service::service_fn;
+use hyper::body::Frame;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
-use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::export;
-use crate::node::router::{NodeResponse, Rejection, SCOPE, boxed, internal};
+use crate::router::{Rejection, SCOPE, internal};
 use crate::s3::Contents;
-use crate::server;
+use crate::services::{StorageBody, boxed};
 use crate::store::{BACKGROUND, Store, Transaction, params};
 
 /// A backup is abandoned if its client reads nothing for this long.
@@ -53,7 +46,7 @@ impl BackupSender {
 
     /// Takes a snapshot, and responds with its backup. If writing fails later, the body ends without
     /// its checksum.
-    pub(crate) async fn respond(&self) -> Result<NodeResponse, Rejection> {
+    pub(crate) async fn respond(&self) -> Result<Response<StorageBody>, Rejection> {
         let Ok(running) = Arc::clone(&self.running).try_lock_owned() else {
             let reason = "another backup is running: try again when it has finished";
             return Err(Rejection(StatusCode::CONFLICT, reason.to_owned()));
@@ -93,35 +86,10 @@ impl BackupSender {
         let frames = stream::iter(first)
             .chain(rest)
             .map(|c| Ok::<_, Infallible>(Frame::data(c)));
-        let mut response = boxed(Response::new(StreamBody::new(frames)));
+        let mut response = Response::new(boxed(StreamBody::new(frames)));
         let scope = HeaderValue::from_str(self.store.scope()).map_err(internal)?;
         response.headers_mut().insert(SCOPE, scope);
         Ok(response)
-    }
-
-    /// Sends backups to the clients that have the bearer token `secret`, until `token` is cancelled.
-    pub(crate) async fn serve(
-        self,
-        listener: Box<dyn NetListener>,
-        secret: Secret,
-        token: CancellationToken,
-    ) {
-        let (sender, expected) = (Arc::new(self), format!("Bearer {}", secret.0));
-        let service = service_fn(move |request: Request<Incoming>| {
-            let sent = request.headers().get(AUTHORIZATION);
-            let sent = sent.map_or(&[][..], HeaderValue::as_bytes);
-            let is_allowed = verify_slices_are_equal(sent, expected.as_bytes()).is_ok();
-            let sender = Arc::clone(&sender);
-            async move {
-                let response = if is_allowed {
-                    sender.respond().await
-                } else {
-                    Err(Rejection(StatusCode::FORBIDDEN, "wrong token".to_owned()))
-                };
-                Ok::<_, Infallible>(response.unwrap_or_else(Rejection::into_response))
-            }
-        });
-        server::run(listener, move |_| service.clone(), token).await;
     }
 }
 

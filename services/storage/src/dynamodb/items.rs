@@ -30,8 +30,9 @@ pub(super) fn execute(
     }
     let locks_items = input.actions().count() <= Lock::ITEMS_MAX;
     let tables = find_tables(request, tx, input, locks_items)?;
-    let (mut execution, steps) =
-        Execution::start(input, |text| tables.get(text).map(Table::schema))?;
+    let (mut execution, steps) = Execution::start(input, |text| {
+        tables.get(text).map(|table| request.schema(table))
+    })?;
     let table_of = |step: &Step<'_>| &tables[&*step.action.table];
     if locks_items && !input.is_read() {
         tx.lock(
@@ -79,8 +80,8 @@ fn find_tables<'a>(
 ) -> Result<BTreeMap<&'a str, Table>> {
     let names = input
         .actions()
-        .map(|action| Ok((&*action.table, request.table_name(&action.table)?)));
-    let names: BTreeMap<&str, &str> = names.collect::<Result<_>>()?;
+        .map(|action| Ok((&*action.table, request.table_key(&action.table)?)));
+    let names: BTreeMap<&str, String> = names.collect::<Result<_>>()?;
     if !input.is_read() {
         let lock = if locks_items {
             Lock::shared
@@ -91,7 +92,7 @@ fn find_tables<'a>(
     }
     let mut tables = BTreeMap::new();
     for (text, name) in names {
-        tables.extend(request.find_table(tx, name)?.map(|table| (text, table)));
+        tables.extend(request.find_table(tx, &name)?.map(|table| (text, table)));
     }
     Ok(tables)
 }

@@ -17,9 +17,9 @@ pub(super) fn read(
     tx: &Transaction<'_>,
     search: &SearchRequest,
 ) -> Result<String> {
-    let table = request.find_table(tx, request.table_name(&search.table)?)?;
+    let table = request.find_table(tx, &request.table_key(&search.table)?)?;
     let table = table.ok_or_else(RequestError::resource_not_found)?;
-    let plan = search.plan(table.schema())?;
+    let plan = search.plan(request.schema(&table))?;
     let container = plan.index.map_or(table.id, |index| index.id);
 
     let mut page = ResultPage::new(search, &plan);

@@ -7,42 +7,40 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::stream::{self, BoxStream, StreamExt as _};
+use futures::stream::{self, StreamExt as _};
 use hearth_aws_protocol::event_stream;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response};
-use http_body_util::{Either, Full, StreamBody};
+use http_body_util::StreamBody;
 use hyper::body::Frame;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::form::WireFormat;
-use super::{Backend, Inner, VerifiedRequest, WAIT_MAX};
+use super::{Backend, JsonRequest, WAIT_MAX};
+use crate::services::{StorageBody, boxed};
 
 pub(super) const OPERATION: &str = "SubscribeToShard";
 /// The longest time that a subscription lasts.
 const LASTS: Duration = Duration::from_mins(5);
 
-/// The body of a streamed response.
-pub(super) type EventStreamBody = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
-
 /// Starts the event stream of a subscription. `first` is its first event, which the caller has
 /// already read.
 pub(super) async fn begin<B: Backend>(
-    inner: Arc<Inner<B>>,
+    backend: Arc<B>,
     form: WireFormat,
-    request: VerifiedRequest,
+    request: JsonRequest,
     first: String,
-) -> Response<Either<Full<Bytes>, EventStreamBody>> {
+) -> Response<StorageBody> {
     let head = message(form, "initial-response", "{}".to_owned()).await;
     let events = stream::unfold(Some((request, Some(first))), move |state| {
-        let inner = Arc::clone(&inner);
+        let backend = Arc::clone(&backend);
         async move {
             let (request, known) = state?;
             let event = match known {
                 Some(first) => first,
                 None => {
-                    let (status, text) = inner.respond(&request).await;
+                    let (status, text) = request.execute(&backend).await;
                     // An error just ends the stream. The client gets the error itself when it
                     // subscribes again.
                     status.is_success().then_some(text)?
@@ -54,8 +52,8 @@ pub(super) async fn begin<B: Backend>(
     });
     let events = stream::iter(head).chain(events);
     let events = events.take_until(tokio::time::sleep(LASTS));
-    let events = events.map(|message| Ok(Frame::data(message))).boxed();
-    let mut response = Response::new(Either::Right(StreamBody::new(events)));
+    let events = events.map(|message| Ok::<_, Infallible>(Frame::data(message)));
+    let mut response = Response::new(boxed(StreamBody::new(events)));
     let form = HeaderValue::from_static(event_stream::CONTENT_TYPE);
     response.headers_mut().insert(CONTENT_TYPE, form);
     response
@@ -75,14 +73,15 @@ struct Position {
 
 /// Returns the request for the event after this one. `None` if the shard has ended.
 // Harmless: a shard's last event has no position, and the backend has parsed the request before.
-fn next_request(request: &VerifiedRequest, event: &str) -> Option<VerifiedRequest> {
+fn next_request(request: &JsonRequest, event: &str) -> Option<JsonRequest> {
     let position: Position = serde_json::from_str(event).ok()?;
     let number = position.continuation_sequence_number;
-    let mut input: Map<String, Value> = serde_json::from_slice(&request.body).ok()?;
+    let mut input: Map<String, Value> = hearth_bounded::json::from_slice(&request.body).ok()?;
     let position = json!({ "Type": "AFTER_SEQUENCE_NUMBER", "SequenceNumber": number });
     input.insert("StartingPosition".to_owned(), position);
-    Some(VerifiedRequest {
+    Some(JsonRequest {
         owner: request.owner.clone(),
+        names: request.names,
         operation: OPERATION.to_owned(),
         body: Value::Object(input).to_string().into(),
         wait: WAIT_MAX,

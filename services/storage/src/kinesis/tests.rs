@@ -1,7 +1,7 @@
 //! Tests of the operations. They call the backend from a blocking thread.
 
+use hearth_node::NodeEnv;
 use hearth_node::clock::ManualClock;
-use hearth_node::config::Secret;
 use tokio::runtime::Handle;
 
 use super::*;
@@ -54,16 +54,8 @@ struct Server {
 impl Server {
     fn new(store: Store) -> Self {
         let clock = Arc::new(ManualClock::new(1_700_000_000_123));
-        let options = Options {
-            port: 0,
-            region: "r".to_owned(),
-            account: "1".to_owned(),
-            access_key_id: String::new(),
-            secret_access_key: Secret::default(),
-            sealing_keys: Vec::new(),
-        };
         Self {
-            streams: Arc::new(Streams::new(&options, store, clock.clone())),
+            streams: Arc::new(Streams::new(store, "r", "1", clock.clone())),
             clock,
             runtime: Handle::current(),
         }

@@ -15,7 +15,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use s3s::checksum::ChecksumHasher;
 use s3s::dto::{Checksum, ChecksumType, StreamingBlob};
 use s3s::stream::ByteStream as _;
-use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
+use s3s::{S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -125,7 +125,10 @@ struct NewFile {
 
 /// Returns a client's body. It may be read again after an error, and after its end.
 fn client_pieces(body: StreamingBlob) -> PieceStream {
-    let body = body.map_err(|error| RequestError::from(body_error(error.as_ref())));
+    let body = body.map_err(|error| {
+        let rejection = super::body::rejection(&*error);
+        RequestError::from(rejection.unwrap_or_else(|| super::body::incomplete(&*error)))
+    });
     body.fuse().boxed()
 }
 
@@ -386,24 +389,6 @@ impl FileStore {
             md5,
         })
     }
-}
-
-/// Returns the error for a body that did not arrive as it was declared. The type of s3s's error is
-/// private, so its text is matched. A test of this module's parent provokes that error.
-fn body_error(error: &(dyn std::error::Error + Send + Sync)) -> S3Error {
-    let text = error.to_string();
-    if text.contains("Sha256Mismatch") {
-        let text = "The provided 'x-amz-content-sha256' header does not match what was computed.";
-        let code = S3ErrorCode::Custom("XAmzContentSHA256Mismatch".into());
-        let mut error = S3Error::with_message(code, text);
-        error.set_status_code(http::StatusCode::BAD_REQUEST);
-        return error;
-    }
-    s3_error!(
-        IncompleteBody,
-        "You did not provide the number of bytes specified by the Content-Length HTTP header: \
-            {text}"
-    )
 }
 
 impl DeclaredDigests {

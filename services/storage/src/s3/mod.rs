@@ -3,7 +3,8 @@
 //! - `tables` is the index, and `store` has its transactions and locks.
 //! - `files` writes and reads the contents of objects, which `encryption` protects.
 //! - `contents` stores them, `garbage` deletes them, and `backups` copies them.
-//! - `requests` and `responses` have what the crate lacks on the wire, `cors` the request path.
+//! - `frontend` is the path of a request, and `body` checks its body.
+//! - `requests` and `responses` have what the crate lacks on the wire.
 //! - `settings` stores the documents of buckets, and `documents` validates them.
 //! - `lifecycle` has the rules by which objects expire, and `expiry` deletes them.
 //! - `versions` and `walk` read the index; the other modules are handlers.
@@ -11,19 +12,19 @@
 mod acls;
 mod archive;
 mod backups;
+mod body;
 mod buckets;
 mod completion;
 mod configurations;
 mod contents;
-mod cors;
 mod customer_keys;
 mod deletions;
 mod documents;
-mod drain;
 mod encryption;
 mod error;
 mod expiry;
 mod files;
+mod frontend;
 mod garbage;
 mod lifecycle;
 mod lists;
@@ -50,29 +51,28 @@ use std::sync::Arc;
 
 use hearth_node::NodeEnv;
 use hearth_node::credentials::Vault;
-use s3s::auth::SimpleAuth;
 use s3s::dto::*;
 use s3s::service::S3ServiceBuilder;
 use s3s::{S3, S3Request, S3Response, S3Result};
 
 pub use self::contents::ContentOptions;
 pub(crate) use self::contents::Contents;
-pub(crate) use self::cors::S3Frontend;
 use self::error::RequestError;
+pub(crate) use self::frontend::S3Frontend;
 pub use self::object_server::ObjectServerOptions;
 use self::store::BucketStore;
 pub(crate) use self::tables::{LOCAL_TABLES, TABLES};
+use crate::StartError;
+use crate::services::Options;
 use crate::store::Store;
-use crate::{Options, StartError};
 
 /// Opens the buckets of a store, and returns the service that handles requests for them.
 pub(crate) async fn open(
     options: &Options,
-    contents: ContentOptions,
     store: Store,
     node_env: &NodeEnv,
 ) -> Result<S3Frontend, StartError> {
-    let contents = Contents::open(contents, store, node_env)?;
+    let contents = Contents::open(options.contents.clone(), store, node_env)?;
     let vault = Vault::new(options.sealing_keys.iter().map(|key| key.0.as_str()), "");
     let (region, account) = (options.region.clone(), options.account.clone());
     let opened = BucketStore::open(contents, vault, region, account).await;
@@ -82,17 +82,7 @@ pub(crate) async fn open(
     })?);
     let mut operations = S3ServiceBuilder::new(S3Operations(Arc::clone(&store)));
     operations.set_route(settings::SettingsRoute(Arc::clone(&store)));
-    let mut builder = S3ServiceBuilder::new(S3Operations(Arc::clone(&store)));
-    let key = (
-        options.access_key_id.clone(),
-        options.secret_access_key.0.clone(),
-    );
-    builder.set_auth(SimpleAuth::from_single(key.0, key.1));
-    builder.set_route(requests::NormalizingRoute(
-        operations.build(),
-        Arc::clone(&store),
-    ));
-    let s3 = builder.build();
+    let s3 = operations.build();
     Ok(S3Frontend { s3, store })
 }
 
@@ -133,6 +123,15 @@ macro_rules! operations {
             ) -> S3Result<S3Response<$Output>> {
                 $handler(&self.0, request.input).await.map(HandlerOutput::respond)
             })*
+
+            /// Gateways turn a form into `PutObject`. A form that arrives here was authorized as
+            /// another operation.
+            async fn post_object(
+                &self,
+                _: S3Request<PostObjectInput>,
+            ) -> S3Result<S3Response<PostObjectOutput>> {
+                Err(s3s::s3_error!(MethodNotAllowed))
+            }
 
             /// The s3s crate does not parse the write preconditions of `CopyObject`, so they are
             /// read from the headers here.

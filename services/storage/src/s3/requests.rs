@@ -1,21 +1,17 @@
-//! Rewrites requests that AWS accepts but the s3s crate would reject. The crate verifies a
-//! request's signature first. The request is then rewritten here and passed to the operations.
-
-use std::sync::Arc;
+//! Rewrites requests that AWS accepts but the s3s crate would reject, and passes them to the
+//! operations.
 
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, RANGE};
 use http::request::Parts;
-use http::{Extensions, HeaderMap, HeaderValue, Method, Uri};
+use http::{HeaderMap, HeaderValue, Method, Response, Uri};
 use s3s::dto::{CopySource, Range};
-use s3s::route::S3Route;
-use s3s::service::S3Service;
-use s3s::{Body, HttpRequest, S3Error, S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
+use s3s::{Body, HttpRequest, S3Error, S3ErrorCode, S3Result, s3_error};
 
 use super::error::{self, RequestError, malformed_xml};
-use super::store::{BucketStore, REQUEST_OWNER, named_owner};
-use super::{buckets, metadata};
+use super::store::named_owner;
+use super::{S3Frontend, buckets, metadata};
 use crate::limits;
-use crate::space::{BLOCK_BYTES, MANAGEMENT, Space};
+use crate::space::{BLOCK_BYTES, MANAGEMENT};
 
 const COPY_SOURCE: &str = "x-amz-copy-source";
 /// The maximum size of a tagging document.
@@ -34,27 +30,6 @@ const FOR_DELETIONS_MAX_BYTES: u64 = 20 << 10;
 const NO_PARTS: &str = "<CompleteMultipartUpload></CompleteMultipartUpload>";
 const NO_TAGS: &str = "<Tagging><TagSet></TagSet></Tagging>";
 
-/// An s3s route that intercepts every request, normalizes it, and forwards it to the inner service
-/// that has the operations.
-pub(super) struct NormalizingRoute(pub(super) S3Service, pub(super) Arc<BucketStore>);
-
-impl NormalizingRoute {
-    /// Records the account of the bucket that a request writes to, and checks that it has space for
-    /// a document of `bytes`. The content of an object is checked while it is written.
-    async fn admit(&self, head: &Parts, bytes: Option<u64>) -> S3Result<()> {
-        // The slashes of a path with dot segments are encoded.
-        let bucket = head.uri.path().split(['/', '%']).nth(1);
-        let stored = buckets::settle_owner(&self.1, bucket.unwrap_or_default()).await?;
-        let Some(bytes) = bytes else {
-            return Ok(());
-        };
-        let owner = stored.or_else(named_owner);
-        let owner = owner.as_deref().unwrap_or(MANAGEMENT);
-        let checked = self.1.space.check(owner, BLOCK_BYTES + bytes);
-        Ok(checked.map_err(RequestError::from)?)
-    }
-}
-
 /// Whether a `PUT` or `POST` needs space for a document of `bytes`.
 fn needs_space(method: &Method, uri: &Uri, bytes: u64) -> bool {
     let has = |name: &str| has_parameter(uri, name);
@@ -71,44 +46,38 @@ fn has_parameter(uri: &Uri, name: &str) -> bool {
     names.any(|known| known == name)
 }
 
-#[async_trait::async_trait]
-impl S3Route for NormalizingRoute {
-    fn is_match(&self, _: &Method, _: &Uri, _: &HeaderMap, _: &mut Extensions) -> bool {
-        true
-    }
-
-    async fn check_access(&self, request: &mut S3Request<Body>) -> S3Result<()> {
-        match request.credentials {
-            Some(_) => Ok(()),
-            None => Err(s3_error!(AccessDenied, "Access Denied")),
-        }
-    }
-
-    async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
-        if Space::is_report(&request.headers) {
-            let usage = self.1.database.usage_report().await;
-            let usage = usage.map_err(RequestError::from)?;
-            return Ok(S3Response::new(Body::from(usage)));
-        }
-        let owner = self.1.space.owner(&request.headers);
-        REQUEST_OWNER
-            .scope(owner, Box::pin(self.forward(request)))
-            .await
-    }
+async fn read_document(body: &mut Body, max_bytes: usize) -> S3Result<bytes::Bytes> {
+    let document = body.store_all_limited(max_bytes).await;
+    document.map_err(|error| super::body::rejection(&*error).unwrap_or_else(malformed_xml))
 }
 
-impl NormalizingRoute {
-    async fn forward(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
-        let (mut head, ()) = http::Request::new(()).into_parts();
-        (head.method, head.uri) = (request.method, request.uri);
-        (head.headers, head.extensions) = (request.headers, request.extensions);
-        let mut body = request.input;
+impl S3Frontend {
+    /// Records the account of the bucket that a request writes to, and checks that it has space for
+    /// a document of `bytes`. The content of an object is checked while it is written.
+    async fn admit(&self, head: &Parts, bytes: Option<u64>) -> S3Result<()> {
+        // The slashes of a path with dot segments are encoded.
+        let bucket = head.uri.path().split(['/', '%']).nth(1);
+        let stored = buckets::settle_owner(&self.store, bucket.unwrap_or_default()).await?;
+        let Some(bytes) = bytes else {
+            return Ok(());
+        };
+        let owner = stored.or_else(named_owner);
+        let owner = owner.as_deref().unwrap_or(MANAGEMENT);
+        let checked = self.store.space.check(owner, BLOCK_BYTES + bytes);
+        Ok(checked.map_err(RequestError::from)?)
+    }
+
+    pub(super) async fn execute(
+        &self,
+        mut head: Parts,
+        mut body: Body,
+    ) -> S3Result<Response<Body>> {
+        // The s3s crate would try to verify it.
         head.headers.remove(AUTHORIZATION);
         normalize_headers(&mut head.headers)?;
         let mut bytes = 0;
         if has_document(&head.method, &head.uri) {
-            let document = body.store_all_limited(limits::XML_MAX_BYTES).await;
-            let document = document.map_err(|_| malformed_xml())?;
+            let document = read_document(&mut body, limits::XML_MAX_BYTES).await?;
             limits::check_xml(&document).map_err(|_| malformed_xml())?;
             bytes = document.len() as u64;
         }
@@ -125,19 +94,17 @@ impl NormalizingRoute {
             self.admit(&head, needs_space.then_some(bytes)).await?;
         }
         let sets_rules = is_write && has_parameter(&head.uri, "lifecycle");
-        let reply = Box::pin(self.0.call(HttpRequest::from_parts(head, body))).await;
+        let reply = Box::pin(self.s3.call(HttpRequest::from_parts(head, body))).await;
         if sets_rules {
-            self.1.rules_changed.notify_one();
+            self.store.rules_changed.notify_one();
         }
         let reply =
             reply.map_err(|error| S3Error::with_source(S3ErrorCode::InternalError, error.into()));
         let (mut head, body) = reply?.into_parts();
         // The s3s crate ignores the status that a handler sets but keeps its extensions, so
         // handlers pass the status in an extension.
-        let status = head.extensions.remove().unwrap_or(head.status);
-        let mut response = S3Response::with_status(body, status);
-        (response.headers, response.extensions) = (head.headers, head.extensions);
-        Ok(response)
+        head.status = head.extensions.remove().unwrap_or(head.status);
+        Ok(Response::from_parts(head, body))
     }
 }
 
@@ -187,8 +154,7 @@ async fn default_document(
     if *method != Method::PUT || !has("tagging") {
         return Ok(None);
     }
-    let document = body.store_all_limited(TAGS_MAX_BYTES).await;
-    let document = document.map_err(|_| malformed_xml())?;
+    let document = read_document(body, TAGS_MAX_BYTES).await?;
     let document = String::from_utf8_lossy(&document);
     let is_left_out = document.contains("<Tagging") && !document.contains("<TagSet");
     Ok(is_left_out.then_some(NO_TAGS))

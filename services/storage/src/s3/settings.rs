@@ -294,7 +294,7 @@ impl S3Route for SettingsRoute {
                 || configurations::ConfigurationRequest::of(uri).is_some())
     }
 
-    /// The signature has already been verified.
+    /// The gateway has authorized the request.
     async fn check_access(&self, _: &mut S3Request<Body>) -> S3Result<()> {
         Ok(())
     }

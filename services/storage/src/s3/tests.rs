@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use hearth_aws_protocol::sigv4::{self, SecretKey, Signer};
 use hearth_node::config::Secret;
 use hearth_node::credentials::Vault;
 use hearth_node::{NodeEnv, blocking};
@@ -241,7 +240,6 @@ async fn requests_behave_as_on_aws(database: &TestDatabase) {
     let store = &with_bucket(database).await;
     Box::pin(pages_continue_where_the_last_one_ended(store)).await;
     Box::pin(uploads_are_listed_in_pages(store)).await;
-    Box::pin(a_body_that_differs_from_its_signed_digest_has_its_own_error(store)).await;
     Box::pin(a_bucket_keeps_its_object_lock(store)).await;
     Box::pin(an_upload_with_a_customers_key_becomes_an_object_with_it(
         store,
@@ -742,31 +740,6 @@ async fn the_parts_of_a_deleted_object_stay_for_its_download(database: &TestData
     delete(store, "k", None).await;
     assert!(body(download).await == content.as_bytes());
     assert_eq!(files(database), 0);
-}
-
-async fn a_body_that_differs_from_its_signed_digest_has_its_own_error(store: &Arc<BucketStore>) {
-    let operations = super::S3Operations(Arc::clone(store));
-    let mut builder = s3s::service::S3ServiceBuilder::new(operations);
-    builder.set_auth(s3s::auth::SimpleAuth::from_single("id", "secret"));
-    let request = http::Request::put("/bucket/k")
-        .header("host", "localhost")
-        .header("content-length", "5")
-        .header(sigv4::CONTENT_SHA256, hex::encode(sigv4::digest(b"right")));
-    let (mut parts, body) = request.body("wrong".to_owned()).unwrap().into_parts();
-    let signer = Signer {
-        access_key_id: "id",
-        secret: &SecretKey::new("secret"),
-        session_token: None,
-        region: "us-east-1",
-        service: "s3",
-    };
-    let since = std::time::Duration::from_millis(NodeEnv::system().clock.unix_ms());
-    let now = time::OffsetDateTime::UNIX_EPOCH + since;
-    sigv4::sign(&mut parts, b"right", signer, now).unwrap();
-    let request = http::Request::from_parts(parts, Body::from(body));
-    let response = builder.build().call(request).await.unwrap();
-    let text = String::from_utf8(response.body().bytes().unwrap().to_vec()).unwrap();
-    assert!(text.contains("XAmzContentSHA256Mismatch"), "{text}");
 }
 
 async fn a_bucket_keeps_its_object_lock(store: &Arc<BucketStore>) {

@@ -420,10 +420,11 @@ impl Store {
         }
     }
 
-    /// Returns the bytes of each account as a JSON object.
-    pub(crate) async fn usage_report(&self) -> Result<String, StoreError> {
-        self.refresh_usage().await?;
-        Ok(serde_json::to_string(&self.0.space.usage())?)
+    /// Adds the bytes of a write to the space's ledger, or takes them back if `sign` is -1.
+    fn record_bytes(&self, effects: &Effects, sign: i64) {
+        for (owner, bytes) in effects.bytes_by_owner() {
+            self.0.space.record(owner, sign * bytes);
+        }
     }
 
     /// Reads the bytes of all accounts into the space's ledger.

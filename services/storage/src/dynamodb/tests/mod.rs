@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use hearth_dynamodb::tables::ArnScope;
 use hearth_node::NodeEnv;
 use hearth_node::clock::ManualClock;
 use serde_json::{Value, json};
@@ -32,14 +31,7 @@ impl Server {
         let clock = Arc::new(ManualClock::new(NOW_S * 1_000));
         let mut node_env = NodeEnv::system();
         node_env.clock = Arc::clone(&clock) as _;
-        let tables = Arc::new(Tables::new(
-            store,
-            ArnScope {
-                region: REGION.to_owned(),
-                account: ACCOUNT.to_owned(),
-            },
-            &node_env,
-        ));
+        let tables = Arc::new(Tables::new(store, REGION, ACCOUNT, &node_env));
         Self {
             tables,
             clock,
@@ -62,6 +54,12 @@ impl Server {
         } else {
             Err(body)
         }
+    }
+
+    /// Returns the stored bytes of each account.
+    async fn usage(&self) -> BTreeMap<String, u64> {
+        self.tables.store.refresh_usage().await.unwrap();
+        self.tables.store.space().usage()
     }
 
     /// Sends a request for the table `tab`.
@@ -592,13 +590,13 @@ async fn an_account_at_its_quota_can_delete_and_write_again(database: &TestDatab
         .await;
     assert!(put("c").await);
     server.call("DeleteTable", json!({})).await;
-    assert_eq!(store.usage_report().await.unwrap(), "{}");
+    assert_eq!(server.usage().await, BTreeMap::new());
 }
 
 async fn a_write_that_reads_only_sizes_keeps_the_usage_exact(database: &TestDatabase) {
     let server = Server::start(database).await;
     server.create(json!({})).await;
-    let empty = server.tables.store.usage_report().await.unwrap();
+    let empty = server.usage().await;
     for text in ["é\n".repeat(3_000), "short".to_owned()] {
         server.put("k", json!({ "v": { "S": text } })).await;
     }
@@ -610,7 +608,7 @@ async fn a_write_that_reads_only_sizes_keeps_the_usage_exact(database: &TestData
             .await;
     }
     assert_eq!(server.call("Scan", json!({})).await["Count"], 0);
-    assert_eq!(server.tables.store.usage_report().await.unwrap(), empty);
+    assert_eq!(server.usage().await, empty);
 }
 
 #[tokio::test]

@@ -1,30 +1,39 @@
-//! CORS. A browser first sends a preflight to ask whether a page may send its request, and the
-//! bucket's rules decide. Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/cors.html>
+//! The path of a request to S3, with CORS. A browser first sends a preflight to ask whether a page
+//! may send its request, and the bucket's rules decide. Source:
+//! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/cors.html>
 
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
 use hearth_aws_protocol::cors::{CorsRequest, CorsRule};
 use http::header::CONNECTION;
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
-use hyper::body::Incoming;
-use hyper::service::Service;
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use s3s::dto::CORSConfiguration;
 use s3s::service::S3Service;
 use s3s::xml::{Deserialize as _, Deserializer};
-use s3s::{Body, HttpError};
+use s3s::{Body, S3Error, S3Result};
 use tracing::warn;
 
-use super::drain::SharedBody;
+use super::body::RequestBody;
 use super::responses::{RequestSubject, check_owner, take_headers};
-use super::store::BucketStore;
+use super::store::{BucketStore, REQUEST_OWNER};
 use super::{error, settings};
+use crate::services::{StorageBody, boxed};
 
-/// The S3 service, wrapped to add CORS headers.
+/// The S3 service.
 #[derive(Clone)]
 pub(crate) struct S3Frontend {
     pub(super) s3: S3Service,
     pub(super) store: Arc<BucketStore>,
+}
+
+fn error_response(error: S3Error) -> Response<Body> {
+    error.to_http_response().unwrap_or_else(|error| {
+        warn!(%error, "an error of S3 cannot be written");
+        let mut response = Response::new(Body::empty());
+        *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
+        response
+    })
 }
 
 impl S3Frontend {
@@ -56,28 +65,49 @@ impl S3Frontend {
         })
     }
 
-    async fn respond(&self, request: Request<Body>) -> Result<Response<Body>, HttpError> {
-        let (mut parts, body) = request.into_parts();
-        take_headers(&mut parts);
-        let (subject, id) = (
-            RequestSubject::of(&parts),
-            self.store.node_env.random.uuid(),
-        );
-        if let Err(rejected) = check_owner(&parts, &self.store.account) {
-            let rejected = rejected.to_http_response();
-            let rejected = rejected.map_err(|error| HttpError::new(Box::new(error)))?;
-            return Ok(subject.complete(rejected, &id));
-        }
-        let bucket = parts.uri.path().split('/').nth(1);
-        let bucket = bucket.filter(|name| !name.is_empty()).map(str::to_owned);
-        let Some((requested, bucket)) = CorsRequest::new(&parts.method, &parts.headers).zip(bucket)
-        else {
-            let reply = Box::pin(self.s3.call(Request::from_parts(parts, body))).await?;
-            return Ok(subject.complete(reply, &id));
+    pub(crate) async fn call(&self, request: Request<StorageBody>) -> Response<StorageBody> {
+        let (mut head, body) = request.into_parts();
+        take_headers(&mut head);
+        let (subject, is_head) = (RequestSubject::of(&head), head.method == Method::HEAD);
+        let owner = self.store.space.owner(&head.headers);
+
+        let (mut response, is_read) = match RequestBody::new(&mut head.headers, body) {
+            Ok(body) => {
+                let responding = Box::pin(self.respond(head, Body::http_body(body.clone())));
+                let response = REQUEST_OWNER.scope(owner, responding).await;
+                let response = response.unwrap_or_else(error_response);
+                let is_read = response.status().is_success() || body.drain().await;
+                (response, is_read)
+            }
+            Err(error) => (error_response(error), false),
         };
+
+        if !is_read {
+            let close = HeaderValue::from_static("close");
+            response.headers_mut().insert(CONNECTION, close);
+        }
+        if is_head || response.status() == StatusCode::NOT_MODIFIED {
+            *response.body_mut() = Body::empty();
+        }
+        let id = self.store.node_env.random.uuid();
+        subject.complete(response, &id).map(boxed)
+    }
+
+    async fn respond(&self, head: Parts, body: Body) -> S3Result<Response<Body>> {
+        check_owner(&head, &self.store.account)?;
+        let bucket = head.uri.path().split('/').nth(1);
+        let bucket = bucket.filter(|name| !name.is_empty()).map(str::to_owned);
+        let Some((requested, bucket)) = CorsRequest::new(&head.method, &head.headers).zip(bucket)
+        else {
+            return self.execute(head, body).await;
+        };
+
         let headers = self.headers(bucket, &requested).await;
         let mut response = match (requested.is_preflight, &headers) {
-            (false, _) => Box::pin(self.s3.call(Request::from_parts(parts, body))).await?,
+            (false, _) => self
+                .execute(head, body)
+                .await
+                .unwrap_or_else(error_response),
             (true, Some(_)) => Response::new(Body::empty()),
             (true, None) => {
                 let text = "CORSResponse: This CORS request is not allowed. This is usually \
@@ -89,30 +119,10 @@ impl S3Frontend {
                     ("Method", requested.method.as_str()),
                     ("ResourceType", "OBJECT"),
                 ];
-                let rejected = error::with(rejected, elements).to_http_response();
-                rejected.map_err(|error| HttpError::new(Box::new(error)))?
+                return Err(error::with(rejected, elements));
             }
         };
         response.headers_mut().extend(headers.unwrap_or_default());
-        Ok(subject.complete(response, &id))
-    }
-}
-
-impl Service<Request<Incoming>> for S3Frontend {
-    type Response = Response<Body>;
-    type Error = HttpError;
-    type Future = BoxFuture<'static, Result<Self::Response, HttpError>>;
-
-    fn call(&self, request: Request<Incoming>) -> Self::Future {
-        let (frontend, request) = (self.clone(), request.map(SharedBody::new));
-        let body = request.body().clone();
-        Box::pin(async move {
-            let mut response = frontend.respond(request.map(Body::http_body)).await?;
-            if !response.status().is_success() && !body.drain().await {
-                let close = HeaderValue::from_static("close");
-                response.headers_mut().insert(CONNECTION, close);
-            }
-            Ok(response)
-        })
+        Ok(response)
     }
 }
