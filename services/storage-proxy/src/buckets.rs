@@ -25,7 +25,7 @@ use tracing::error;
 
 use crate::ProxyHost;
 use crate::s3::{Object, PermissionDocument, S3Target, encoded_key};
-use crate::xml::{Element, malformed};
+use crate::xml::{Element, malformed, partial_escape};
 use crate::{
     PolicyWork, RequiredPermission, bucket_owners, bucket_tags, keys, lookup, public_access,
     public_acls,
@@ -161,6 +161,7 @@ pub async fn send(
     Box::pin(keys::check_upload(app, cx, address, &mut head)).await?;
     let is_download = head.method == Method::GET;
     let is_read = is_download || head.method == Method::HEAD;
+    let is_completion = head.method == Method::POST && address.parameter("uploadId").is_some();
     if address.bucket.is_empty() {
         return Box::pin(bucket_owners::list(
             app,
@@ -185,7 +186,26 @@ pub async fn send(
     if is_download {
         return Box::pin(keys::check_download(app, cx, address, response)).await;
     }
+    if is_completion && response.status().is_success() {
+        return Box::pin(with_location(response, &address.url(&cx.request.origin))).await;
+    }
     Ok(response)
+}
+
+/// Replaces the `Location` of a completed upload, because the server does not know the URL at which
+/// the client reaches the cluster.
+async fn with_location(response: Response<Body>, url: &str) -> Result<Response<Body>, ApiError> {
+    let (mut head, body) = response.into_parts();
+    let document = read_document(body).await?;
+    let text = String::from_utf8_lossy(&document);
+    let changed = text.split_once("<Location>").and_then(|(before, rest)| {
+        let ((_, after), url) = (rest.split_once("</Location>")?, partial_escape(url));
+        Some(format!("{before}<Location>{url}</Location>{after}"))
+    });
+    head.headers.remove(CONTENT_LENGTH);
+    head.headers.remove(TRANSFER_ENCODING);
+    let document = changed.map_or(document, Bytes::from);
+    Ok(Response::from_parts(head, Body::from(document)))
 }
 
 /// Authorizes and executes `CreateBucket`.

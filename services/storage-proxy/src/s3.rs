@@ -129,6 +129,8 @@ pub struct S3Target {
     pub key: String,
     /// The path as it was sent, with the bucket in front. Signatures of version 2 cover it.
     pub sent_path: String,
+    /// Whether the host name stands for the bucket.
+    is_hosted: bool,
     /// The decoded parameters, without those of a signature.
     pub(super) parameters: Vec<(String, Option<String>)>,
 }
@@ -187,8 +189,19 @@ impl S3Target {
             bucket,
             key,
             sent_path,
+            is_hosted: bucket_in_host.is_some(),
             parameters,
         })
+    }
+
+    /// Returns the object's URL in the style of the request. AWS also encodes the key's slashes.
+    pub(super) fn url(&self, origin: &str) -> String {
+        let key = encoded(&self.key);
+        if self.is_hosted {
+            format!("{origin}/{key}")
+        } else {
+            format!("{origin}/{}/{key}", self.bucket)
+        }
     }
 
     /// Returns the value of a parameter. It is empty if the parameter has none.

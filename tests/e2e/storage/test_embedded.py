@@ -43,6 +43,18 @@ def make(s3, name):
     s3.create_bucket(Bucket=name, CreateBucketConfiguration={"LocationConstraint": "eu-central-1"})
 
 
+def upload_in_parts(s3, place, pieces, **options):
+    """Returns the response of the completion."""
+    upload = {**place, "UploadId": s3.create_multipart_upload(**place, **options)["UploadId"]}
+    algorithm = {name: value for name, value in options.items() if name == "ChecksumAlgorithm"}
+    parts = []
+    for number, piece in enumerate(pieces, 1):
+        sent = s3.upload_part(**upload, **algorithm, PartNumber=number, Body=piece)
+        checksum = {f"Checksum{name}": sent[f"Checksum{name}"] for name in algorithm.values()}
+        parts.append({"PartNumber": number, "ETag": sent["ETag"], **checksum})
+    return s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+
+
 def bucket_policy(effect, principal, action, resource):
     statement = {"Effect": effect, "Principal": {"AWS": principal}, "Action": action, "Resource": resource}
     return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
@@ -157,6 +169,12 @@ def test_the_completion_of_an_upload_can_be_repeated_until_its_object_is_replace
     assert code(complete) == ("NoSuchUpload", 404)
 
 
+def test_the_location_of_a_completed_upload_is_a_url(cluster, s3, name):
+    make(s3, name)
+    completed = upload_in_parts(s3, {"Bucket": name, "Key": "a/ü &.txt"}, [b"part"])
+    assert completed["Location"] == f"{cluster.info['endpoint']}/{name}/a%2F%C3%BC%20%26.txt"
+
+
 @pytest.mark.parametrize("kind", ["FULL_OBJECT", "COMPOSITE"])
 def test_the_checksums_of_an_upload_in_parts_are_verified(s3, name, kind):
     make(s3, name)
@@ -209,6 +227,8 @@ def test_a_bucket_may_be_part_of_the_host(cluster, s3, monkeypatch):
     by_host = cluster.client(f"http://localhost:{port}", "s3", s3={"addressing_style": "virtual"})
     by_host.put_object(Bucket="by-host", Key="k", Body=b"v")
     assert s3.get_object(Bucket="by-host", Key="k")["Body"].read() == b"v"
+    completed = upload_in_parts(by_host, {"Bucket": "by-host", "Key": "parts"}, [b"v"])
+    assert completed["Location"] == f"http://by-host.localhost:{port}/parts"
 
 
 def test_a_page_may_send_what_the_rules_of_the_bucket_allow(s3):
