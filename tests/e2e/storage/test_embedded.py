@@ -169,6 +169,32 @@ def test_the_completion_of_an_upload_can_be_repeated_until_its_object_is_replace
     assert code(complete) == ("NoSuchUpload", 404)
 
 
+def test_system_headers_are_returned_as_they_were_sent(s3, name):
+    make(s3, name)
+    place, disposition = {"Bucket": name, "Key": "k"}, 'attachment; filename="Ü %41.txt"'
+    options = {"ContentDisposition": disposition, "ContentType": "text/plain; name=Ü"}
+
+    def header(wanted, key="k", read=s3.head_object, **more):
+        return read(Bucket=name, Key=key, **more)["ResponseMetadata"]["HTTPHeaders"][wanted].encode("latin-1")
+
+    s3.put_object(**place, **options)
+    upload_in_parts(s3, {**place, "Key": "parts"}, [b"part"], **options)
+    s3.copy_object(Bucket=name, Key="kept", CopySource=place)
+    s3.copy_object(Bucket=name, Key="replaced", CopySource=place, MetadataDirective="REPLACE", **options)
+    for read in (s3.get_object, s3.head_object):
+        for key in ("k", "parts", "kept", "replaced"):
+            assert header("content-disposition", key, read) == disposition.encode()
+            assert header("content-type", key, read) == options["ContentType"].encode()
+        assert header("content-disposition", read=read, ResponseContentDisposition="inline") == b"inline"
+
+    # Browsers send Latin-1, and boto3 cannot send an `Expires` that is not a date.
+    headers = {"Content-Disposition": disposition.encode("latin-1"), "Expires": "0"}
+    url = s3.generate_presigned_url("put_object", place)
+    urllib.request.urlopen(urllib.request.Request(url, headers=headers, method="PUT")).close()
+    with urllib.request.urlopen(s3.generate_presigned_url("get_object", place)) as response:
+        assert (response.headers["Content-Disposition"], response.headers["Expires"]) == (disposition, "0")
+
+
 def test_the_location_of_a_completed_upload_is_a_url(cluster, s3, name):
     make(s3, name)
     completed = upload_in_parts(s3, {"Bucket": name, "Key": "a/ü &.txt"}, [b"part"])

@@ -60,7 +60,14 @@ impl Signer<'_> {
     }
 }
 
-/// Adds `X-Amz-Date`, the token and `Authorization`. All headers that are present are signed.
+/// Whether a header is signed. A server cannot verify a value that is not UTF-8, such as the Latin-1
+/// that browsers send, but it requires a signature for each `x-amz-*` header.
+fn is_signed(parts: &Parts, name: &str) -> bool {
+    let mut values = parts.headers.get_all(name).iter();
+    name.starts_with("x-amz-") || values.all(|value| std::str::from_utf8(value.as_bytes()).is_ok())
+}
+
+/// Adds `X-Amz-Date`, the token and `Authorization`. All headers that can be verified are signed.
 pub fn sign(
     parts: &mut Parts,
     body: &[u8],
@@ -74,6 +81,7 @@ pub fn sign(
         parts.headers.insert(SECURITY_TOKEN, value(token)?);
     }
     let mut names: Vec<&str> = parts.headers.keys().map(HeaderName::as_str).collect();
+    names.retain(|name| is_signed(parts, name));
     if !names.contains(&HOST.as_str()) {
         names.push(HOST.as_str());
     }

@@ -6,6 +6,8 @@ use base64::prelude::BASE64_STANDARD;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::percent_decode_str;
 
+use super::raw_headers::RawHeaders;
+
 /// The header name prefix.
 pub(super) const PREFIX: &str = "x-amz-meta-";
 /// The maximum length of the encoded text in one RFC 2047 encoded word.
@@ -38,8 +40,9 @@ pub(super) fn as_word(text: &str) -> String {
     format!("=?UTF-8?B?{}?=", BASE64_STANDARD.encode(text))
 }
 
-/// Writes all encoded metadata in the form that the crate s3s reads.
+/// Writes all metadata in the form that the crate s3s reads.
 pub(super) fn normalize(headers: &mut HeaderMap) {
+    RawHeaders::hide(headers);
     for (name, value) in headers.iter_mut() {
         if !name.as_str().starts_with(PREFIX) || !value.as_bytes().starts_with(b"=?") {
             continue;

@@ -33,6 +33,7 @@ mod metadata;
 mod object_server;
 mod objects;
 mod parts;
+mod raw_headers;
 mod reading;
 mod requests;
 mod responses;
@@ -60,6 +61,7 @@ pub(crate) use self::contents::Contents;
 use self::error::RequestError;
 pub(crate) use self::frontend::S3Frontend;
 pub use self::object_server::ObjectServerOptions;
+use self::raw_headers::RawHeaders;
 use self::store::BucketStore;
 pub(crate) use self::tables::{LOCAL_TABLES, TABLES};
 use crate::StartError;
@@ -133,6 +135,22 @@ macro_rules! operations {
                 Err(s3s::s3_error!(MethodNotAllowed))
             }
 
+            async fn put_object(
+                &self,
+                request: S3Request<PutObjectInput>,
+            ) -> S3Result<S3Response<PutObjectOutput>> {
+                let raw = RawHeaders::of(&request.headers);
+                objects::put(&self.0, request.input, raw).await.map(S3Response::new)
+            }
+
+            async fn create_multipart_upload(
+                &self,
+                request: S3Request<CreateMultipartUploadInput>,
+            ) -> S3Result<S3Response<CreateMultipartUploadOutput>> {
+                let raw = RawHeaders::of(&request.headers);
+                uploads::create(&self.0, request.input, raw).await.map(S3Response::new)
+            }
+
             /// The s3s crate does not parse the write preconditions of `CopyObject`, so they are
             /// read from the headers here.
             async fn copy_object(
@@ -140,7 +158,8 @@ macro_rules! operations {
                 request: S3Request<CopyObjectInput>,
             ) -> S3Result<S3Response<CopyObjectOutput>> {
                 let condition = versions::WriteCondition::of(&request.headers)?;
-                let copied = objects::copy(&self.0, request.input, condition).await;
+                let raw = RawHeaders::of(&request.headers);
+                let copied = objects::copy(&self.0, request.input, raw, condition).await;
                 copied.map(S3Response::new)
             }
         }
@@ -162,7 +181,6 @@ operations! {
     list_objects(ListObjectsInput) -> ListObjectsOutput = lists::objects;
     list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output = lists::objects_v2;
     list_object_versions(ListObjectVersionsInput) -> ListObjectVersionsOutput = lists::all_versions;
-    put_object(PutObjectInput) -> PutObjectOutput = objects::put;
     get_object(GetObjectInput) -> GetObjectOutput = reading::get;
     head_object(HeadObjectInput) -> HeadObjectOutput = reading::head;
     get_object_attributes(GetObjectAttributesInput) -> GetObjectAttributesOutput = parts::attributes_of;
@@ -176,7 +194,6 @@ operations! {
     get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput = tags::get;
     put_object_tagging(PutObjectTaggingInput) -> PutObjectTaggingOutput = tags::put;
     delete_object_tagging(DeleteObjectTaggingInput) -> DeleteObjectTaggingOutput = tags::delete;
-    create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput = uploads::create;
     upload_part(UploadPartInput) -> UploadPartOutput = uploads::put_part;
     upload_part_copy(UploadPartCopyInput) -> UploadPartCopyOutput = uploads::copy_part;
     complete_multipart_upload(CompleteMultipartUploadInput) -> CompleteMultipartUploadOutput = completion::complete;

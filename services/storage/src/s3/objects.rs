@@ -7,6 +7,7 @@ use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
 use super::customer_keys::{self, CustomerKey, EncryptionInfo, customer_key};
 use super::files::{DeclaredDigests, WrittenFile};
+use super::raw_headers::RawHeaders;
 use super::reading::{self, ByteSelection, ObjectRequest, OpenedObject, ReadCondition};
 use super::store::BucketStore;
 use super::versions::{
@@ -16,7 +17,7 @@ use super::{archive, lifecycle};
 
 /// Returns the attributes of a new object from a request.
 macro_rules! attributes {
-    ($input:expr) => {{
+    ($input:expr, $raw:expr) => {{
         let input = &mut $input;
         let tags = input.tagging.take().unwrap_or_default();
         let attributes = $crate::s3::versions::Attributes {
@@ -29,6 +30,7 @@ macro_rules! attributes {
                 .expires
                 .take()
                 .map(|at| time::OffsetDateTime::from(at).unix_timestamp()),
+            raw_headers: $raw,
             website_redirect_location: input.website_redirect_location.take(),
             storage_class: input
                 .storage_class
@@ -129,8 +131,9 @@ async fn commit_object(
 pub(super) async fn put(
     store: &Arc<BucketStore>,
     mut input: PutObjectInput,
+    raw: RawHeaders,
 ) -> S3Result<PutObjectOutput> {
-    let attributes = attributes!(input);
+    let attributes = attributes!(input, raw);
     let lock = lock!(store, input)?;
     let key = customer_key!(input)?;
     customer_keys::check_single_encryption(key.as_ref(), input.server_side_encryption.as_ref())?;
@@ -279,9 +282,10 @@ fn check_copy(input: &CopyObjectInput, is_changed: bool) -> S3Result<()> {
 pub(super) async fn copy(
     store: &Arc<BucketStore>,
     mut input: CopyObjectInput,
+    raw: RawHeaders,
     write_condition: WriteCondition,
 ) -> S3Result<CopyObjectOutput> {
-    let own = attributes!(input);
+    let own = attributes!(input, raw);
     let lock = lock!(store, input)?;
     let (key, source_key) = (customer_key!(input)?, source_key!(input)?);
     customer_keys::check_single_encryption(key.as_ref(), input.server_side_encryption.as_ref())?;

@@ -4,8 +4,11 @@ use std::io;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use http::header::{CACHE_CONTROL, ETAG};
-use http::{HeaderMap, HeaderValue};
+use http::header::{
+    CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_TYPE, ETAG,
+    EXPIRES,
+};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use s3s::dto::*;
@@ -17,7 +20,7 @@ use super::error::{self, RequestError};
 use super::files::{ObjectReader, PieceStream};
 use super::objects::precondition_failed;
 use super::store::{BucketStore, turn_owner};
-use super::versions::{KeyState, Version, timestamp};
+use super::versions::{Attributes, KeyState, Version, timestamp};
 use super::{archive, lifecycle, metadata, parts};
 use crate::store::Transaction;
 
@@ -56,6 +59,11 @@ impl ReadCondition {
 fn not_modified(version: &Version) -> S3Error {
     let etag = format!("\"{}\"", version.entry.etag);
     let mut headers = HeaderMap::new();
+    let raw = version.entry.attributes.raw_headers.headers();
+    headers.extend(
+        raw.get(CACHE_CONTROL)
+            .map(|value| (CACHE_CONTROL, value.clone())),
+    );
     for (name, text) in [
         (ETAG, Some(&etag)),
         (
@@ -244,6 +252,32 @@ impl<T> OpenedObject<T> {
     }
 }
 
+/// Returns the headers of an object that the s3s crate does not write. `replaced` has those that the
+/// request sets with `response-*` parameters.
+fn own_headers(
+    own: &Attributes,
+    replaced: [(HeaderName, Option<String>); 6],
+) -> S3Result<HeaderMap> {
+    let mut headers = metadata::headers(&own.metadata);
+    headers.extend(own.raw_headers.headers());
+    for (name, text) in replaced {
+        if let Some(text) = text {
+            let invalid =
+                |_| s3_error!(InvalidArgument, "The value of response-{name} is invalid.");
+            let value = HeaderValue::try_from(text).map_err(invalid)?;
+            headers.insert(name, value);
+        }
+    }
+    Ok(headers)
+}
+
+fn http_date(time: &Timestamp) -> Option<String> {
+    let mut text = Vec::new();
+    // Harmless: the time was parsed from this format.
+    time.format(TimestampFormat::HttpDate, &mut text).ok()?;
+    Some(String::from_utf8_lossy(&text).into_owned())
+}
+
 /// Builds the response of `GetObject` or `HeadObject`, which have the same fields.
 macro_rules! described {
     ($Output:ident, $find:ident, $store:expr, $input:expr) => {{
@@ -271,6 +305,15 @@ macro_rules! described {
         let (start, end) = (found.range.start, found.range.end);
         let sum = entry.sum.filter(|_| has_sum && end - start == size);
         let sum = sum.as_ref().map(Checksum::from).unwrap_or_default();
+        let replaced = [
+            (CACHE_CONTROL, input.response_cache_control),
+            (CONTENT_DISPOSITION, input.response_content_disposition),
+            (CONTENT_ENCODING, input.response_content_encoding),
+            (CONTENT_LANGUAGE, input.response_content_language),
+            (CONTENT_TYPE, input.response_content_type),
+            (EXPIRES, input.response_expires.as_ref().and_then(http_date)),
+        ];
+        let headers = own_headers(&own, replaced)?;
         let is_whole = matches!(selection, ByteSelection::All) || start == end;
         let expires = own
             .expires
@@ -313,7 +356,7 @@ macro_rules! described {
             sse_customer_key_md5: shown.md5,
             ..$Output::default()
         };
-        let response = S3Response::with_headers(output, metadata::headers(&own.metadata));
+        let response = S3Response::with_headers(output, headers);
         (found, response, own.tags.len())
     }};
 }

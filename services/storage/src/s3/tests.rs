@@ -17,6 +17,7 @@ use super::contents::{ContentOptions, Contents, Place};
 use super::error::RequestError;
 use super::files::DeclaredDigests;
 use super::object_server::ObjectServerOptions;
+use super::raw_headers::RawHeaders;
 use super::settings::{self, SettingsRoute};
 use super::store::{BucketStore, REQUEST_OWNER, counted};
 use super::versions::ObjectEntry;
@@ -121,7 +122,7 @@ async fn try_put(
     store: &Arc<BucketStore>,
     input: PutObjectInput,
 ) -> Result<PutObjectOutput, String> {
-    let written = Box::pin(objects::put(store, input)).await;
+    let written = Box::pin(objects::put(store, input, RawHeaders::default())).await;
     written.map_err(|error| error.code().as_str().to_owned())
 }
 
@@ -180,7 +181,7 @@ pub(super) async fn create_upload(store: &Arc<BucketStore>, key: &str) -> String
         key: key.to_owned(),
         ..CreateMultipartUploadInput::default()
     };
-    uploads::create(store, input)
+    uploads::create(store, input, RawHeaders::default())
         .await
         .unwrap()
         .upload_id
@@ -417,11 +418,15 @@ async fn a_body_of_unknown_length_stops_at_the_quota_also_after_a_restart(databa
             ..PutObjectInput::default()
         }
     };
-    let rejected = objects::put(&store, input()).await.unwrap_err();
+    let rejected = objects::put(&store, input(), RawHeaders::default())
+        .await
+        .unwrap_err();
     assert_eq!(rejected.code().as_str(), "QuotaExceeded");
     assert_eq!(files(database), 1);
     delete(&store, "k", None).await;
-    objects::put(&store, input()).await.unwrap();
+    objects::put(&store, input(), RawHeaders::default())
+        .await
+        .unwrap();
 }
 
 /// Checks the counters of the bucket against its rows.
@@ -776,7 +781,10 @@ async fn an_upload_with_a_customers_key_becomes_an_object_with_it(store: &Arc<Bu
         sse_customer_key_md5: sse_customer_key_md5.clone(),
         ..CreateMultipartUploadInput::default()
     };
-    let upload_id = uploads::create(store, input).await.unwrap().upload_id;
+    let upload_id = uploads::create(store, input, RawHeaders::default())
+        .await
+        .unwrap()
+        .upload_id;
     let upload_id = upload_id.unwrap();
     let part = UploadPartInput {
         bucket: bucket.clone(),

@@ -15,6 +15,7 @@ use super::files::{ChecksumValue, DEFAULT_ALGORITHM, DeclaredDigests, WrittenFil
 use super::garbage::FileRef;
 use super::locks::Lock;
 use super::objects::{self, attributes, declared, lock, source_key};
+use super::raw_headers::RawHeaders;
 use super::reading::ReadCondition;
 use super::store::{BucketStore, FileChanges, ROW_BYTES, counted, lock_keys};
 use super::versions::{Attributes, timestamp};
@@ -136,9 +137,10 @@ fn check_key(key: &str) -> S3Result<()> {
 pub(super) async fn create(
     store: &Arc<BucketStore>,
     mut input: CreateMultipartUploadInput,
+    raw: RawHeaders,
 ) -> S3Result<CreateMultipartUploadOutput> {
     check_key(&input.key)?;
-    let attributes = attributes!(input);
+    let attributes = attributes!(input, raw);
     let lock = lock!(store, input)?;
     let key = customer_key!(input)?;
     customer_keys::check_single_encryption(key.as_ref(), input.server_side_encryption.as_ref())?;

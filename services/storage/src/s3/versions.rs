@@ -16,6 +16,7 @@ use super::customer_keys::CustomerEncryption;
 use super::error::{self, RequestError};
 use super::files::ChecksumValue;
 use super::locks::{self, Lock};
+use super::raw_headers::RawHeaders;
 use super::store::{BucketStore, FileChanges, ROW_BYTES, counted, lock_keys};
 use super::{objects, parts};
 use crate::space::BLOCK_BYTES;
@@ -52,6 +53,9 @@ pub(super) struct Attributes {
     pub(super) cache_control: Option<String>,
     /// The value of the `Expires` header, in seconds since 1970.
     pub(super) expires: Option<i64>,
+    /// The values of the headers above that do not fit their fields.
+    #[serde(skip_serializing_if = "RawHeaders::is_empty")]
+    pub(super) raw_headers: RawHeaders,
     pub(super) website_redirect_location: Option<String>,
     pub(super) storage_class: Option<String>,
     pub(super) metadata: BTreeMap<String, String>,
