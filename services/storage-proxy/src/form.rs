@@ -19,6 +19,10 @@ use super::xml::Element;
 
 /// The largest object of a form, in bytes.
 const OBJECT_MAX_BYTES: u64 = 5 << 30;
+/// The variable for the name of the file.
+const FILE_NAME: &str = "${filename}";
+/// The most bytes that the name of the file adds to all fields together.
+const EXPANSION_MAX_BYTES: usize = 20 << 10;
 /// The fields that a policy need not name.
 const EXEMPT: [&str; 5] = [
     "awsaccesskeyid",
@@ -133,20 +137,27 @@ impl FormFields {
         self.0.get(name).map(String::as_str)
     }
 
-    /// Sets the bucket, and replaces `${filename}` in the key. Returns the key.
+    /// Sets the bucket, and replaces `${filename}`, which "is recognized by all form fields".
+    /// Returns the key.
     ///
     /// # Errors
-    /// The form has no key.
+    /// The form has no key, or its fields become too large.
     pub fn resolve(&mut self, bucket: &str, file_name: &str) -> Result<String, ApiError> {
         // Strip any directories from the file name, because old browsers send the whole path.
         let file_name = file_name.rsplit(['/', '\\']).next().unwrap_or_default();
-        let key = self
-            .get("key")
-            .map(|key| key.replacen("${filename}", file_name, 8));
+        let uses = self.0.values().flat_map(|value| value.matches(FILE_NAME));
+        if uses.count().saturating_mul(file_name.len()) > EXPANSION_MAX_BYTES {
+            let code = ErrorCode::new("MaxPostPreDataLengthExceeded", 400);
+            let text = "Your POST request fields preceding the upload file were too large.";
+            return Err(ApiError::new(code, text));
+        }
+        for value in self.0.values_mut() {
+            *value = value.replace(FILE_NAME, file_name);
+        }
+        let key = self.get("key").map(str::to_owned);
         let key = key.filter(|key| !key.is_empty()).ok_or_else(|| {
             invalid_argument("Bucket POST must contain a field named 'key'.  If it is specified, please check the order of the fields.")
         })?;
-        self.0.insert("key".to_owned(), key.clone());
         self.0.insert("bucket".to_owned(), bucket.to_owned());
         Ok(key)
     }
@@ -207,6 +218,23 @@ impl FormFields {
             Some(name) => Err(violation(&format!("Extra input fields: {name}"))),
             None => Ok(sizes),
         }
+    }
+
+    /// Returns the URL to which the browser goes after the upload. "If Amazon S3 cannot interpret
+    /// the URL, it acts as if the field is not present."
+    pub fn redirect(&self, etag: &str) -> Option<String> {
+        let is_url = |url: &&str| {
+            let has_scheme = url.starts_with("http://") || url.starts_with("https://");
+            has_scheme && HeaderValue::from_str(url).is_ok()
+        };
+        let mut names = ["success_action_redirect", "redirect"].into_iter();
+        let url = names.find_map(|name| self.get(name).filter(is_url))?;
+        let (url, fragment) = url.split_at(url.find('#').unwrap_or(url.len()));
+        let mark = if url.contains('?') { '&' } else { '?' };
+        let [bucket, key, etag] = [self.get("bucket")?, self.get("key")?, etag].map(encoded);
+        Some(format!(
+            "{url}{mark}bucket={bucket}&key={key}&etag={etag}{fragment}"
+        ))
     }
 
     /// Returns the headers of the `PutObject` that has the same effect.

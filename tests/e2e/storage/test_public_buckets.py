@@ -5,6 +5,7 @@ import json
 import os
 import subprocess
 import urllib.parse
+import urllib.request
 
 import pytest
 import urllib3
@@ -133,6 +134,22 @@ def test_a_form_has_an_event_cors_headers_and_the_response_that_it_asks_for(clus
     until(receive, "both events")
     events = sorted((record["eventName"], record["s3"]["object"]["size"]) for record in records)
     assert events == [("ObjectCreated:Post", 7), ("ObjectCreated:Post", len(large))]
+
+
+def test_all_fields_of_a_form_may_have_the_name_of_the_file(cluster, s3, bucket):
+    def upload(**fields):
+        conditions = [["starts-with", f"${name}", ""] for name in fields]
+        return post(cluster, s3.generate_presigned_post(bucket, "k", fields, conditions))
+
+    fields = {"x-amz-meta-name": "${filename}", "Content-Disposition": "inline; filename=Ü${filename}", "Expires": "0"}
+    assert upload(**fields, success_action_status="200").status == 200
+    with urllib.request.urlopen(s3.generate_presigned_url("get_object", {"Bucket": bucket, "Key": "k"})) as response:
+        stored = [response.headers[name].encode("latin-1").decode() for name in fields]
+    assert stored == ["cat.png", "inline; filename=Ücat.png", "0"]
+    location = upload(redirect=PAGE + "/?name=${filename}#top").headers["Location"]
+    assert location.startswith(f"{PAGE}/?name=cat.png&bucket={bucket}&key=k&etag=%22") and location.endswith("%22#top")
+    assert upload(success_action_redirect=f"{PAGE}/\n", success_action_status="404").status == 204
+    assert b"MaxPostPreDataLengthExceeded" in upload(**{f"x-ignore-{n}": "${filename}" * 1500 for n in "ab"}).data
 
 
 def test_anonymous_clients_get_what_the_bucket_policy_allows_to_everybody(cluster, s3, bucket):

@@ -144,11 +144,7 @@ impl FormRequest<'_> {
             .to_owned();
         let folder = self.head.uri.path().trim_end_matches('/');
         let mut location = format!("{}{folder}/{}", self.request_info.origin, encoded_key(key));
-        let redirect = fields
-            .get("success_action_redirect")
-            .or_else(|| fields.get("redirect"));
-        let redirect =
-            redirect.filter(|url| url.starts_with("http://") || url.starts_with("https://"));
+        let redirect = fields.redirect(&etag);
         for name in [
             "connection",
             "content-length",
@@ -159,13 +155,7 @@ impl FormRequest<'_> {
         }
         let (status, body) = match (redirect, fields.get("success_action_status")) {
             (Some(url), _) => {
-                let mark = if url.contains('?') { '&' } else { '?' };
-                location = format!(
-                    "{url}{mark}bucket={}&key={}&etag={}",
-                    self.bucket,
-                    encoded(key),
-                    encoded(&etag)
-                );
+                location = url;
                 (StatusCode::SEE_OTHER, String::new())
             }
             (None, Some("200")) => (StatusCode::OK, String::new()),
