@@ -10,6 +10,7 @@ pub struct FormUpload;
 
 pub(crate) const PUT: &str = "ObjectCreated:Put";
 pub(crate) const COPY: &str = "ObjectCreated:Copy";
+pub(crate) const COMPLETED: &str = "ObjectCreated:CompleteMultipartUpload";
 pub(crate) const DELETED: &str = "ObjectRemoved:Delete";
 pub(crate) const MARKED: &str = "ObjectRemoved:DeleteMarkerCreated";
 pub(crate) const ACL: &str = "ObjectAcl:Put";
@@ -23,11 +24,7 @@ const OF_OBJECTS: [(Method, &str, &str); 6] = [
     (Method::PUT, "tagging", "ObjectTagging:Put"),
     (Method::DELETE, "tagging", "ObjectTagging:Delete"),
     (Method::POST, "restore", RESTORE),
-    (
-        Method::POST,
-        "uploadId",
-        "ObjectCreated:CompleteMultipartUpload",
-    ),
+    (Method::POST, "uploadId", COMPLETED),
     (Method::DELETE, "versionId", DELETED),
 ];
 
@@ -93,11 +90,11 @@ impl S3Change {
     }
 }
 
-/// Returns the version that a request names.
-pub(crate) fn version(head: &Parts) -> Option<&str> {
+/// Returns the encoded value of a query parameter.
+pub(crate) fn parameter<'a>(head: &'a Parts, wanted: &str) -> Option<&'a str> {
     let query = head.uri.query()?;
     let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-    pairs.find_map(|(name, value)| (name == "versionId").then_some(value))
+    pairs.find_map(|(name, value)| (name == wanted).then_some(value))
 }
 
 #[cfg(test)]

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use hearth_aws_protocol::sigv4::{BodyDigest, digest};
+use hearth_core::bounded::cache::Cache;
 use hearth_kit::{CallError, Context, Error};
 use http::header::{CONTENT_LENGTH, ETAG, HeaderName, HeaderValue};
 use http::request::Parts;
@@ -16,7 +18,7 @@ use time::PrimitiveDateTime;
 use time::macros::format_description;
 
 use crate::Sequence;
-use crate::change::{ACL, DELETED, MARKED, PUT, RESTORE, RESTORED, S3Change, version};
+use crate::change::{ACL, COMPLETED, DELETED, MARKED, PUT, RESTORE, RESTORED, S3Change, parameter};
 use crate::configuration::BucketNotifications;
 use crate::deliver::{await_restoration, deliver_events, targets};
 use crate::policy::{self, BucketPolicy, policy_of};
@@ -28,6 +30,12 @@ const TRACE: HeaderName = HeaderName::from_static("x-amzn-trace-id");
 /// failures.
 const QUIET: &str = "<Quiet>true</Quiet>";
 
+/// The multipart uploads whose event this gateway has delivered, so that a repeated completion
+/// sends no second one. The server's knowledge of a repetition would not do: the first response may
+/// have been lost before it reached a gateway, and the event with it.
+#[derive(Debug, Default)]
+pub(crate) struct AnnouncedUploads(Cache<BodyDigest, (), 4_096>);
+
 /// An S3 request that the gateway tracks, because it causes events or changes what is stored about
 /// its bucket.
 #[derive(Debug)]
@@ -38,6 +46,8 @@ pub struct TrackedRequest {
     change: S3Change,
     /// The version that the request names.
     version: Option<String>,
+    /// The digest of the path and the id of the multipart upload that the request completes.
+    upload: Option<BodyDigest>,
     /// The length of the request body, if the headers declare it.
     length: Option<u64>,
     trace: String,
@@ -129,12 +139,14 @@ impl TrackedRequest {
             events.find(|event| targets(&bucket, event, key).next().is_some())?;
         }
         let text = |name| head.headers.get(name)?.to_str().ok();
+        let upload = parameter(head, "uploadId").filter(|_| change == S3Change::Object(COMPLETED));
         Some(Self {
             name: name.to_owned(),
             bucket,
             key: key.to_owned(),
             change,
-            version: version(head).map(str::to_owned),
+            version: parameter(head, "versionId").map(str::to_owned),
+            upload: upload.map(|id| digest(format!("{}?{id}", head.uri.path()).as_bytes())),
             // Harmless: without a length, S3 is asked for the size of the object.
             length: text(CONTENT_LENGTH).and_then(|length| length.parse().ok()),
             trace: text(TRACE).unwrap_or_default().to_owned(),
@@ -223,6 +235,10 @@ impl TrackedRequest {
         if !response.status().is_success() || is_single && is_error(response.body()) {
             return Ok(response);
         }
+        let announced = || &cx.part::<AnnouncedUploads>().0;
+        if self.upload.is_some_and(|id| announced().contains_key(&id)) {
+            return Ok(response);
+        }
         let (head, mut body) = response.into_parts();
         match self.change {
             S3Change::Bucket => crate::forget_bucket(cx, &self.name).await?,
@@ -231,6 +247,9 @@ impl TrackedRequest {
                 if let Some((event, object)) = self.changed(cx, event, &head.headers).await {
                     let event = self.event(cx, &head.headers, event, &self.key, object);
                     self.hand_over(cx, event).await?;
+                }
+                if let Some(id) = self.upload {
+                    announced().insert(id, ());
                 }
             }
             S3Change::Objects => {

@@ -65,6 +65,7 @@ pub fn service() -> Service {
         .with_watched::<BucketSettings>()
         .with_watched::<BucketOwner>()
         .with_component::<Sequence>()
+        .with_component::<follow::AnnouncedUploads>()
         .with_delivery_handler(deliver::deliver)
 }
 

@@ -97,6 +97,14 @@ def test_a_queue_gets_a_test_event_and_then_the_events(cluster, s3):
     # The client has its response, so the event is in the queue.
     assert [event["Records"][0]["s3"]["object"]["key"] for event in received()] == ["a.txt"]
 
+    upload = {"Bucket": "queued", "Key": "a.txt"}
+    upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
+    part = {"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=b"part")["ETag"]}
+    s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
+    assert [event["Records"][0]["eventName"] for event in received()] == ["ObjectCreated:CompleteMultipartUpload"]
+    s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
+    assert "Messages" not in sqs.receive_message(QueueUrl=url, WaitTimeSeconds=1), "a repetition has no event"
+
     # A server outside reports a write that did not come through the cluster.
     reported = {
         "eventName": "s3:ObjectCreated:Put",
