@@ -226,6 +226,33 @@ def test_the_checksums_of_an_upload_in_parts_are_verified(s3, name, kind):
     assert code(s3.create_multipart_upload, Bucket=name, Key="a\x01") == ("InvalidArgument", 400)
 
 
+@pytest.mark.parametrize("kind", ["FULL_OBJECT", "COMPOSITE"])
+def test_a_part_is_read_with_its_own_checksum(s3, name, kind):
+    make(s3, name)
+    place, pieces = {"Bucket": name, "Key": "k"}, [bytes(PART), b"the end"]
+    crcs = [base64.b64encode(zlib.crc32(piece).to_bytes(4, "big")).decode() for piece in pieces]
+    upload_in_parts(s3, place, pieces, ChecksumAlgorithm="CRC32", ChecksumType=kind)
+    for read in (s3.get_object, s3.head_object):
+        part = read(**place, PartNumber=2, ChecksumMode="ENABLED")
+        assert (part.get("ChecksumCRC32"), part.get("ChecksumType"), part["PartsCount"]) == (crcs[1], kind, 2)
+    assert "ChecksumCRC32" not in s3.head_object(**place, Range="bytes=0-1", ChecksumMode="ENABLED")
+    listed = s3.get_object_attributes(**place, ObjectAttributes=["ObjectParts"], PartNumberMarker=1)["ObjectParts"]
+    described = [{"PartNumber": 2, "Size": 7, "ChecksumCRC32": crcs[1]}] if kind == "COMPOSITE" else None
+    assert (listed["TotalPartsCount"], listed.get("Parts")) == (2, described)
+    assert code(s3.get_object, **place, PartNumber=0) == ("InvalidArgument", 400)
+    assert code(s3.get_object_attributes, **place, ObjectAttributes=["Color"]) == ("InvalidArgument", 400)
+
+
+def test_a_composite_checksum_needs_consecutive_parts(s3, name):
+    make(s3, name)
+    place = {"Bucket": name, "Key": "k", "ChecksumAlgorithm": "CRC32"}
+    upload = {"Bucket": name, "Key": "k", "UploadId": s3.create_multipart_upload(**place)["UploadId"]}
+    sent = s3.upload_part(**upload, PartNumber=2, Body=b"part")
+    listed = {"Parts": [{"PartNumber": 2, "ETag": sent["ETag"], "ChecksumCRC32": sent["ChecksumCRC32"]}]}
+    assert code(s3.complete_multipart_upload, **upload, MultipartUpload=listed) == ("InvalidPartOrder", 400)
+    assert code(s3.create_multipart_upload, **place, ChecksumType="OTHER") == ("InvalidRequest", 400)
+
+
 def test_an_index_key_that_is_too_large_is_rejected(cluster, name):
     db = cluster.client(service="dynamodb")
     keys = [{"AttributeName": "id", "KeyType": "HASH"}, {"AttributeName": "sort", "KeyType": "RANGE"}]

@@ -232,11 +232,17 @@ fn plan(
     let stored = uploads::parts(tx, id, 0, PART_NUMBER_MAX)?;
     let chosen = listed_parts(id, &upload, &stored, listed)?;
     let is_composite = upload.algorithm.is_some() && !upload.is_whole;
+    // "The part numbers for each part upload must use consecutive part numbers and begin with 1."
+    if is_composite && chosen.iter().zip(1..).any(|(part, at)| part.number != at) {
+        let text = "The part numbers of an upload with a composite checksum must be consecutive and \
+            begin with 1.";
+        return Err(s3_error!(InvalidPartOrder, "{text}").into());
+    }
     let part = |part: &&StoredPart| Part {
         number: part.number,
         size: part.size,
         file: part.file.clone(),
-        sum: part.sum.clone().filter(|_| is_composite),
+        sum: part.sum.clone().filter(|_| upload.algorithm.is_some()),
     };
     let sum = match &upload.algorithm {
         Some(algorithm) if is_composite => composite_checksum(&chosen, algorithm)?,

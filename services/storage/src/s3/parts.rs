@@ -22,6 +22,14 @@ use crate::store::{StoreError, Transaction, params};
 
 /// The maximum number of parts per response.
 const PAGE_MAX: i32 = 1_000;
+/// The attributes that `GetObjectAttributes` can return.
+const ATTRIBUTES: [&str; 5] = [
+    "Checksum",
+    "ETag",
+    "ObjectParts",
+    "ObjectSize",
+    "StorageClass",
+];
 
 /// A part of an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +37,7 @@ pub(super) struct Part {
     pub(super) number: i32,
     pub(super) size: i64,
     pub(super) file: String,
-    /// The checksum, if the object has a composite checksum.
+    /// The checksum, if the upload had an algorithm.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) sum: Option<ChecksumValue>,
 }
@@ -64,14 +72,21 @@ pub(super) fn files(
     Ok(read(tx, bucket, version)?.into_iter().map(file).collect())
 }
 
-/// Returns the byte range of a part within its object, and the object's number of parts. `number`
-/// counts from 1, also if the numbers of the upload had gaps.
+/// The details of a part that a request reads by its number.
+pub(super) struct SelectedPart {
+    /// The object's number of parts.
+    pub(super) count: usize,
+    pub(super) sum: Option<ChecksumValue>,
+}
+
+/// Returns the byte range of a part within its object, and its details if the object has parts.
+/// `number` counts from 1, also if the numbers of the upload had gaps.
 pub(super) fn range(
     tx: &Transaction<'_>,
     bucket: &str,
     version: &Version,
     number: i32,
-) -> Result<(Range<u64>, Option<i32>), RequestError> {
+) -> Result<(Range<u64>, Option<SelectedPart>), RequestError> {
     let parts = read(tx, bucket, version)?;
     if parts.is_empty() && number == 1 {
         return Ok((0..version.entry.size, None));
@@ -80,7 +95,8 @@ pub(super) fn range(
     for (position, part) in (1..).zip(&parts) {
         let end = start + u64::try_from(part.size).unwrap_or(0);
         if position == number {
-            return Ok((start..end, i32::try_from(parts.len()).ok()));
+            let (count, sum) = (parts.len(), part.sum.clone());
+            return Ok((start..end, Some(SelectedPart { count, sum })));
         }
         start = end;
     }
@@ -148,6 +164,18 @@ pub(super) async fn attributes_of(
                 missing or empty"
         ));
     }
+    if let Some(unknown) = wanted
+        .iter()
+        .find(|one| !ATTRIBUTES.contains(&one.as_str()))
+    {
+        return Err(error::with(
+            s3_error!(InvalidArgument, "Invalid attribute name specified."),
+            [
+                ("ArgumentName", "x-amz-object-attributes"),
+                ("ArgumentValue", unknown),
+            ],
+        ));
+    }
     let customer = customer_key!(input)?;
     let request = ObjectRequest {
         bucket: input.bucket,
@@ -161,7 +189,18 @@ pub(super) async fn attributes_of(
         Ok(read(object.tx, object.bucket, object.version)?)
     });
     let found = found.await?;
-    let (version, version_id, parts) = (found.version, found.version_id, found.detail);
+    let (version, version_id, mut parts) = (found.version, found.version_id, found.detail);
+    // As on AWS, the parts of an object with a full-object checksum are only counted.
+    if version
+        .entry
+        .sum
+        .as_ref()
+        .is_none_or(|sum| !sum.value.contains('-'))
+    {
+        for part in &mut parts {
+            part.sum = None;
+        }
+    }
     let class = version.entry.attributes.storage_class.clone();
     let class = class.unwrap_or_else(|| StorageClass::STANDARD.to_owned());
     let (size, sum) = (version.entry.size, version.entry.sum.as_ref());

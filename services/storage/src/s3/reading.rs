@@ -19,9 +19,10 @@ use super::encryption::FileSecret;
 use super::error::{self, RequestError};
 use super::files::{ObjectReader, PieceStream};
 use super::objects::precondition_failed;
+use super::parts::SelectedPart;
 use super::store::{BucketStore, turn_owner};
 use super::versions::{Attributes, KeyState, Version, timestamp};
-use super::{archive, lifecycle, metadata, parts};
+use super::{archive, lifecycle, metadata, parts, uploads};
 use crate::store::Transaction;
 
 /// The conditions of a request to read an object.
@@ -96,7 +97,7 @@ impl ByteSelection {
         match (range, part) {
             (None, None) => Ok(Self::All),
             (Some(range), None) => Ok(Self::Range(range)),
-            (None, Some(part)) => Ok(Self::Part(part)),
+            (None, Some(part)) => uploads::check_number(part).map(|()| Self::Part(part)),
             (Some(_), Some(_)) => Err(s3_error!(
                 InvalidRequest,
                 "Cannot specify both Range header and partNumber query parameter"
@@ -105,13 +106,13 @@ impl ByteSelection {
     }
 
     /// Resolves the selection to a byte range of the object. If a part was selected, also returns
-    /// the object's number of parts.
+    /// its details.
     fn find(
         self,
         tx: &Transaction<'_>,
         bucket: &str,
         version: &Version,
-    ) -> Result<(std::ops::Range<u64>, Option<i32>), RequestError> {
+    ) -> Result<(std::ops::Range<u64>, Option<SelectedPart>), RequestError> {
         let size = version.entry.size;
         match self {
             Self::All => Ok((0..size, None)),
@@ -146,7 +147,7 @@ pub(super) struct OpenedObject<T = ObjectReader> {
     pub(super) version: Version,
     pub(super) version_id: Option<String>,
     pub(super) range: std::ops::Range<u64>,
-    parts_count: Option<i32>,
+    part: Option<SelectedPart>,
     expiration: Option<String>,
     /// The data that was read in the same snapshot as the version.
     pub(super) detail: T,
@@ -185,7 +186,7 @@ where
         let version = state.object(tx, id.as_deref())?;
         let secret = customer_keys::secret_of(version.entry.customer.as_ref(), customer.as_ref())?;
         condition.check(&version, &timestamp(store.now()))?;
-        let (range, parts_count) = selection.find(tx, bucket, &version)?;
+        let (range, part) = selection.find(tx, bucket, &version)?;
         let expiration = match id {
             Some(_) => None,
             None => lifecycle::expiration(&state.bucket, key, &version.entry, version.modified)?,
@@ -201,7 +202,7 @@ where
             version_id: state.shown_id(&version.version),
             version,
             range,
-            parts_count,
+            part,
             expiration,
         })
     });
@@ -245,6 +246,19 @@ impl OpenedObject {
 }
 
 impl<T> OpenedObject<T> {
+    /// Returns the checksum of the requested bytes, if it is known. Its type is that of the object.
+    fn checksum(&self) -> Option<Checksum> {
+        let entry = &self.version.entry;
+        let whole = Checksum::from(entry.sum.as_ref()?);
+        match self.part.as_ref().and_then(|part| part.sum.as_ref()) {
+            Some(sum) => Some(Checksum {
+                checksum_type: whole.checksum_type,
+                ..Checksum::from(sum)
+            }),
+            None => (self.range == (0..entry.size)).then_some(whole),
+        }
+    }
+
     /// Returns the encryption of the object as responses report it.
     fn shown(&self) -> EncryptionInfo {
         let entry = &self.version.entry;
@@ -303,8 +317,7 @@ macro_rules! described {
         let (entry, shown) = (found.version.entry.clone(), found.shown());
         let (size, own) = (entry.size, entry.attributes);
         let (start, end) = (found.range.start, found.range.end);
-        let sum = entry.sum.filter(|_| has_sum && end - start == size);
-        let sum = sum.as_ref().map(Checksum::from).unwrap_or_default();
+        let sum = found.checksum().filter(|_| has_sum).unwrap_or_default();
         let replaced = [
             (CACHE_CONTROL, input.response_cache_control),
             (CONTENT_DISPOSITION, input.response_content_disposition),
@@ -348,7 +361,10 @@ macro_rules! described {
             object_lock_retain_until_date: entry.lock.until(),
             object_lock_mode: entry.lock.mode.map(ObjectLockMode::from),
             object_lock_legal_hold_status: entry.lock.hold.map(ObjectLockLegalHoldStatus::from),
-            parts_count: found.parts_count,
+            parts_count: found
+                .part
+                .as_ref()
+                .and_then(|part| i32::try_from(part.count).ok()),
             restore: archive::restored(&found.version.entry, $store.now()),
             server_side_encryption: shown.by_cluster,
             ssekms_key_id: shown.kms_key,

@@ -112,7 +112,11 @@ fn check_kind(algorithm: Option<&str>, kind: Option<&ChecksumType>) -> S3Result<
     let is_wrong = match kind {
         ChecksumType::FULL_OBJECT => algorithm.starts_with("SHA"),
         ChecksumType::COMPOSITE => algorithm == DEFAULT_ALGORITHM,
-        _ => false,
+        "" => false,
+        _ => {
+            let text = "Value for x-amz-checksum-type header is invalid.";
+            return Err(s3_error!(InvalidRequest, "{text}"));
+        }
     };
     let name = algorithm.to_lowercase();
     let text =
@@ -240,14 +244,17 @@ async fn add(
     added.await
 }
 
+pub(super) fn check_number(number: i32) -> S3Result<()> {
+    if (1..=PART_NUMBER_MAX).contains(&number) {
+        return Ok(());
+    }
+    let text = "Part number must be an integer between 1 and 10000, inclusive";
+    Err(s3_error!(InvalidArgument, "{text}"))
+}
+
 /// Checks a part's number before the body is read, and returns its upload.
 async fn upload_of(store: &Arc<BucketStore>, upload: &UploadRef, number: i32) -> S3Result<Upload> {
-    if !(1..=PART_NUMBER_MAX).contains(&number) {
-        return Err(s3_error!(
-            InvalidArgument,
-            "Part number must be an integer between 1 and 10000, inclusive"
-        ));
-    }
+    check_number(number)?;
     let upload = upload.clone();
     store.read(move |_, tx| Ok(upload.find(tx)?.0)).await
 }
