@@ -243,6 +243,22 @@ def test_a_part_is_read_with_its_own_checksum(s3, name, kind):
     assert code(s3.get_object_attributes, **place, ObjectAttributes=["Color"]) == ("InvalidArgument", 400)
 
 
+def test_a_checksum_after_the_body_selects_the_algorithm(cluster, name):
+    s3 = cluster.client(service="s3")
+    make(s3, name)
+    place = {"Bucket": name, "Key": "k"}
+    upload = s3.create_multipart_upload(**place)["UploadId"]
+
+    def use_trailer(request_algorithm, **_):
+        request_algorithm["in"] = "trailer"
+
+    # boto3 does this by itself over TLS.
+    s3.meta.events.register("before-call.s3", lambda context, **_: use_trailer(**context["checksum"]))
+    sent = {**place, "Body": b"text", "ChecksumAlgorithm": "SHA256"}
+    for response in (s3.put_object(**sent), s3.upload_part(**sent, UploadId=upload, PartNumber=1)):
+        assert response.get("ChecksumSHA256") == base64.b64encode(hashlib.sha256(b"text").digest()).decode()
+
+
 def test_a_composite_checksum_needs_consecutive_parts(s3, name):
     make(s3, name)
     place = {"Bucket": name, "Key": "k", "ChecksumAlgorithm": "CRC32"}

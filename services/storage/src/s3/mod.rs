@@ -137,10 +137,20 @@ macro_rules! operations {
 
             async fn put_object(
                 &self,
-                request: S3Request<PutObjectInput>,
+                S3Request { mut input, headers, .. }: S3Request<PutObjectInput>,
             ) -> S3Result<S3Response<PutObjectOutput>> {
-                let raw = RawHeaders::of(&request.headers);
-                objects::put(&self.0, request.input, raw).await.map(S3Response::new)
+                let algorithm = objects::trailer_algorithm(&headers);
+                input.checksum_algorithm = input.checksum_algorithm.or(algorithm);
+                objects::put(&self.0, input, RawHeaders::of(&headers)).await.map(S3Response::new)
+            }
+
+            async fn upload_part(
+                &self,
+                S3Request { mut input, headers, .. }: S3Request<UploadPartInput>,
+            ) -> S3Result<S3Response<UploadPartOutput>> {
+                let algorithm = objects::trailer_algorithm(&headers);
+                input.checksum_algorithm = input.checksum_algorithm.or(algorithm);
+                uploads::put_part(&self.0, input).await.map(S3Response::new)
             }
 
             async fn create_multipart_upload(
@@ -194,7 +204,6 @@ operations! {
     get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput = tags::get;
     put_object_tagging(PutObjectTaggingInput) -> PutObjectTaggingOutput = tags::put;
     delete_object_tagging(DeleteObjectTaggingInput) -> DeleteObjectTaggingOutput = tags::delete;
-    upload_part(UploadPartInput) -> UploadPartOutput = uploads::put_part;
     upload_part_copy(UploadPartCopyInput) -> UploadPartCopyOutput = uploads::copy_part;
     complete_multipart_upload(CompleteMultipartUploadInput) -> CompleteMultipartUploadOutput = completion::complete;
     abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput = uploads::abort;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use http::HeaderMap;
 use s3s::dto::*;
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
@@ -95,6 +96,17 @@ macro_rules! declared {
     };
 }
 pub(super) use declared;
+
+/// Returns the algorithm of a checksum that the client sent after the body, as SDKs do over TLS.
+/// Gateways remove that trailer, so only this header names it.
+pub(super) fn trailer_algorithm(headers: &HeaderMap) -> Option<ChecksumAlgorithm> {
+    let named = headers.get("x-amz-sdk-checksum-algorithm")?.as_bytes();
+    let known = DeclaredDigests::sums(&Checksum::default()).map(|(name, _)| name);
+    let found = known
+        .into_iter()
+        .find(|name| named.eq_ignore_ascii_case(name.as_bytes()));
+    found.map(ChecksumAlgorithm::from_static)
+}
 
 /// The id of a new version, if the bucket is versioned, and the expiration of the object.
 type CommittedObject = (Option<String>, Option<String>);
