@@ -350,6 +350,16 @@ def test_versions_are_kept_where_a_bucket_has_them(s3):
     s3.delete_bucket(Bucket="versions")
 
 
+def test_each_object_of_a_deletion_may_have_a_condition(s3, name):
+    make(s3, name)
+    etag = [s3.put_object(Bucket=name, Key=key, Body=b"1")["ETag"] for key in ("any", "other", "same")][0]
+    conditions = {"any": "*", "other": "0" * 32, "same": etag, "none": "*"}
+    objects = [{"Key": key, "ETag": condition} for key, condition in conditions.items()]
+    errors = s3.delete_objects(Bucket=name, Delete={"Objects": objects}).get("Errors", [])
+    assert {one["Key"]: one["Code"] for one in errors} == {"other": "PreconditionFailed", "none": "NoSuchKey"}
+    assert [found["Key"] for found in s3.list_objects_v2(Bucket=name)["Contents"]] == ["other"]
+
+
 def test_a_customers_key_and_a_lock_protect_an_object(s3):
     region = {"LocationConstraint": "eu-central-1"}
     s3.create_bucket(Bucket="locked", CreateBucketConfiguration=region, ObjectLockEnabledForBucket=True)

@@ -32,8 +32,16 @@ fn delete_one(
     changes: &mut FileChanges,
     state: KeyState,
     version: Option<&str>,
+    if_match: Option<ETagCondition>,
     is_bypassed: bool,
 ) -> Result<DeletionOutcome, RequestError> {
+    if if_match.is_some() {
+        let condition = WriteCondition {
+            if_match,
+            if_none_match: None,
+        };
+        condition.check(state.find(tx, version)?.as_ref())?;
+    }
     let has_versions = state.bucket.versioning.is_some();
     if version.is_some() || !has_versions {
         let id = version.unwrap_or(versions::NULL);
@@ -72,18 +80,11 @@ pub(super) async fn delete(
     store: &Arc<BucketStore>,
     input: DeleteObjectInput,
 ) -> S3Result<DeleteObjectOutput> {
-    let condition = WriteCondition {
-        if_match: input.if_match,
-        if_none_match: None,
-    };
     let deleted = store.write(move |store, tx, changes| {
         let state = KeyState::lock(tx, &input.bucket, &input.key)?;
-        let version = input.version_id.as_deref();
-        if condition.if_match.is_some() {
-            condition.check(state.find(tx, version)?.as_ref())?;
-        }
+        let (version, if_match) = (input.version_id.as_deref(), input.if_match.clone());
         let is_bypassed = input.bypass_governance_retention == Some(true);
-        delete_one(store, tx, changes, state, version, is_bypassed)
+        delete_one(store, tx, changes, state, version, if_match, is_bypassed)
     });
     let deleted = deleted.await?;
     Ok(DeleteObjectOutput {
@@ -128,7 +129,12 @@ pub(super) async fn delete_several(
             let (key, version_id) = (object.key.clone(), object.version_id.clone());
             let state = KeyState::in_bucket(tx, &bucket, &key)?;
             let version = object.version_id.as_deref();
-            let deleted = match delete_one(store, tx, changes, state, version, is_bypassed) {
+            let if_match = object.e_tag.as_ref().map(|etag| match etag.value() {
+                "*" => ETagCondition::Any,
+                _ => ETagCondition::ETag(etag.clone()),
+            });
+            let deleted = delete_one(store, tx, changes, state, version, if_match, is_bypassed);
+            let deleted = match deleted {
                 Ok(deleted) => deleted,
                 Err(RequestError::Rejected(rejected)) => {
                     errors.push(deletion_error(&rejected, key, version_id));
