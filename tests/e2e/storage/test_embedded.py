@@ -412,6 +412,18 @@ def test_settings_of_buckets_are_read_back(s3):
     assert code(s3.get_bucket_cors, **place) == ("NoSuchCORSConfiguration", 404)
 
 
+def test_lifecycle_rules_have_unique_ids(s3, name):
+    make(s3, name)
+    rule = {"Status": "Enabled", "Filter": {"Prefix": ""}, "Expiration": {"Days": 3}}
+    put = lambda rules: s3.put_bucket_lifecycle_configuration(Bucket=name, LifecycleConfiguration={"Rules": rules})
+    at_noon = {**rule, "Transitions": [{"Date": "2030-01-01T12:00:00Z", "StorageClass": "GLACIER"}]}
+    for rules in ([{**rule, "ID": "x" * 256}], [{**rule, "ID": "same"}] * 2, [at_noon]):
+        assert code(put, rules=rules) == ("InvalidArgument", 400)
+    put([rule, {**rule, "ID": "own"}, rule])
+    ids = [stored["ID"] for stored in s3.get_bucket_lifecycle_configuration(Bucket=name)["Rules"]]
+    assert (ids[1], len(set(ids))) == ("own", 3)
+
+
 def test_a_user_reaches_the_bucket_of_its_policy_alone(cluster, s3):
     for name in ("mine", "theirs"):
         make(s3, name)

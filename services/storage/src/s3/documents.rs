@@ -1,5 +1,7 @@
 //! Bucket setting documents: the validation of each kind, and the members that AWS adds to it.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use s3s::dto::*;
 use s3s::xml::{Deserialize, Deserializer};
@@ -9,6 +11,9 @@ use time::{OffsetDateTime, Time};
 use super::error::{self, malformed_xml};
 use super::lifecycle::RETAINED_MAX;
 use super::{locks, tags};
+
+/// The longest id of a lifecycle rule.
+const RULE_ID_MAX_CHARS: usize = 255;
 
 fn read<'d, T: Deserialize<'d>>(document: &'d [u8]) -> S3Result<T> {
     let mut reader = Deserializer::new(document);
@@ -151,10 +156,37 @@ pub(super) fn lifecycle_rules(document: &[u8]) -> S3Result<LifecycleRules> {
 }
 
 pub(super) fn lifecycle(document: Bytes) -> S3Result<Bytes> {
-    lifecycle_rules(&document)?
-        .iter()
-        .try_for_each(|rule| check_rule(rule).and_then(|()| check_actions(rule)))?;
-    Ok(document)
+    let (rules, mut ids) = (lifecycle_rules(&document)?, BTreeSet::new());
+    for rule in &rules {
+        check_rule(rule)?;
+        check_actions(rule)?;
+        let Some(id) = rule.id.as_deref().filter(|id| !id.is_empty()) else {
+            continue;
+        };
+        if id.chars().count() > RULE_ID_MAX_CHARS {
+            let text = format!("ID length should not exceed allowed limit of {RULE_ID_MAX_CHARS}");
+            return Err(s3_error!(InvalidArgument, "{text}"));
+        }
+        if !ids.insert(id) {
+            let text = "Rule ID must be unique. Found same ID for more than one rule";
+            return Err(s3_error!(InvalidArgument, "{text}"));
+        }
+    }
+    Ok(with_rule_ids(&document, &rules).map_or(document, Bytes::from))
+}
+
+/// Gives each rule an id, as AWS does. `None`: the document does not spell its rules as SDKs do.
+fn with_rule_ids(document: &[u8], rules: &[LifecycleRule]) -> Option<String> {
+    let text = String::from_utf8_lossy(document);
+    let pieces: Vec<&str> = text.split_inclusive("<Rule>").collect();
+    let (last, pieces) = pieces.split_last()?;
+    let digest = hex::encode(md5::compute(document).0);
+    let named = pieces.iter().zip(rules).enumerate();
+    let named = named.map(|(index, (piece, rule))| match rule.id {
+        Some(_) => (*piece).to_owned(),
+        None => format!("{piece}<ID>{digest}-{index}</ID>"),
+    });
+    (pieces.len() == rules.len()).then(|| named.collect::<String>() + last)
 }
 
 /// Rejects the actions that would delete data too early, or could never apply.
@@ -243,9 +275,11 @@ fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
             return Err(s3_error!(InvalidRequest, "{text}"));
         }
     }
-    let date = expiration.as_ref().and_then(|one| one.date.clone());
-    match date.map(OffsetDateTime::from) {
-        Some(date) if date.time() != Time::MIDNIGHT => {
+    let transitions = rule.transitions.iter().flatten().map(|one| &one.date);
+    let dates = transitions.chain(expiration.as_ref().map(|one| &one.date));
+    let mut dates = dates.flatten().cloned().map(OffsetDateTime::from);
+    match dates.find(|date| date.time() != Time::MIDNIGHT) {
+        Some(date) => {
             let (day, hour) = (date.date(), date.time());
             let value = format!(
                 "{day}T{:02}:{:02}:{:02}.000Z",
@@ -257,7 +291,7 @@ fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
             let elements = [("ArgumentName", "Date"), ("ArgumentValue", value.as_str())];
             Err(error::with(error, elements))
         }
-        _ => Ok(()),
+        None => Ok(()),
     }
 }
 
