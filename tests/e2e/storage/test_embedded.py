@@ -549,6 +549,19 @@ def test_everything_is_there_after_a_restart(cluster, s3):
     assert cluster.client(service="kinesis").list_streams()["StreamNames"] == ["clicks"]
 
 
+def test_encryption_that_does_not_apply_is_rejected(cluster, s3, name):
+    make(s3, name)
+    place = {"Bucket": name, "Key": "k"}
+    assert code(s3.put_object, **place, ServerSideEncryption="aes:kms") == ("InvalidArgument", 400)
+    rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256", "KMSMasterKeyID": "alias/aws/s3"}}
+    setting = {"Bucket": name, "ServerSideEncryptionConfiguration": {"Rules": [rule]}}
+    assert code(s3.put_bucket_encryption, **setting) == ("InvalidArgument", 400)
+    s3.put_object(**place, ServerSideEncryption="AES256")
+    reader, header = cluster.client(service="s3"), {"x-amz-server-side-encryption": "AES256"}
+    reader.meta.events.register("before-call.s3", lambda params, **_: params["headers"].update(header))
+    assert code(reader.get_object, **place) == ("InvalidArgument", 400)
+
+
 def test_a_bucket_can_block_customer_keys(s3, name):
     def block(kind):
         rule = {

@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use hearth_node::credentials::Vault;
 use hearth_node::random::SharedRandom;
+use http::{HeaderMap, Method};
 use s3s::dto::ServerSideEncryption;
 use s3s::{S3Error, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,7 @@ use super::error::{self, RequestError};
 use super::versions::Attributes;
 
 const AES256: &str = ServerSideEncryption::AES256;
+const METHODS: [&str; 3] = [AES256, "aws:kms", "aws:kms:dsse"];
 const KEY_BYTES: usize = 32;
 /// The `ArgumentName` that errors about customer-provided keys report.
 const ARGUMENT: &str = "x-amz-server-side-encryption";
@@ -100,7 +102,7 @@ pub(super) fn new_secret(
     Ok((Some(new), Some(CustomerEncryption { md5, secret })))
 }
 
-/// Checks that a request asks for only one encryption method.
+/// Checks that a request asks for at most one encryption method, which exists.
 pub(super) fn check_single_encryption(
     key: Option<&CustomerKey>,
     encryption: Option<&ServerSideEncryption>,
@@ -110,6 +112,22 @@ pub(super) fn check_single_encryption(
             "Server Side Encryption with Customer provided key is incompatible with the encryption \
                 method specified",
             encryption.as_str(),
+        )),
+        (None, Some(encryption)) if !METHODS.contains(&encryption.as_str()) => Err(invalid(
+            "The encryption method specified is not supported",
+            encryption.as_str(),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Rejects the encryption header of uploads in a download: "If you include the header in a
+/// GetObject request [...], you'll get an HTTP 400 Bad Request error."
+pub(super) fn check_download(method: &Method, headers: &HeaderMap) -> S3Result<()> {
+    match headers.get(ARGUMENT) {
+        Some(value) if matches!(*method, Method::GET | Method::HEAD) => Err(invalid(
+            "x-amz-server-side-encryption header is not supported for this operation.",
+            &String::from_utf8_lossy(value.as_bytes()),
         )),
         _ => Ok(()),
     }

@@ -86,8 +86,15 @@ pub(super) fn encryption(document: Bytes) -> S3Result<Bytes> {
     let [rule] = rules.as_slice() else {
         return Err(malformed_xml());
     };
-    if rule.apply_server_side_encryption_by_default.is_none() {
-        return Err(malformed_xml());
+    let default = rule.apply_server_side_encryption_by_default.as_ref();
+    let default = default.ok_or_else(malformed_xml)?;
+    let has_key = default
+        .kms_master_key_id
+        .as_ref()
+        .is_some_and(|id| !id.is_empty());
+    if has_key && !default.sse_algorithm.as_str().starts_with("aws:kms") {
+        let text = "a KMSMasterKeyID is not applicable if the default sse algorithm is not aws:kms";
+        return Err(s3_error!(InvalidArgument, "{text}"));
     }
     if rule.bucket_key_enabled.is_some() {
         return Ok(document);

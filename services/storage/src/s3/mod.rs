@@ -123,6 +123,7 @@ macro_rules! operations {
                 &self,
                 request: S3Request<$Input>,
             ) -> S3Result<S3Response<$Output>> {
+                customer_keys::check_download(&request.method, &request.headers)?;
                 $handler(&self.0, request.input).await.map(HandlerOutput::respond)
             })*
 
