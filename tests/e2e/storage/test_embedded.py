@@ -375,6 +375,17 @@ def test_a_customers_key_and_a_lock_protect_an_object(s3):
     assert s3.put_object(**place, Body=b"")["ServerSideEncryption"] == "AES256"
 
 
+def test_only_a_bypass_changes_the_mode_of_a_retention(s3, name):
+    s3.create_bucket(
+        Bucket=name, ObjectLockEnabledForBucket=True, CreateBucketConfiguration={"LocationConstraint": "eu-central-1"}
+    )
+    place, end = {"Bucket": name, "Key": "k"}, "2100-01-01T00:00:00Z"
+    s3.put_object(**place, ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=end)
+    change = {**place, "Retention": {"Mode": "COMPLIANCE", "RetainUntilDate": end}}
+    assert code(s3.put_object_retention, **change) == ("AccessDenied", 403)
+    s3.put_object_retention(**change, BypassGovernanceRetention=True)
+
+
 def test_settings_of_buckets_are_read_back(s3):
     make(s3, "settings")
     place = {"Bucket": "settings"}

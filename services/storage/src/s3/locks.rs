@@ -123,10 +123,9 @@ impl Lock {
     }
 
     /// Checks that the retention `new` may replace this one. Extending a retention is always
-    /// allowed.
+    /// allowed. Another mode is not, because nobody can undo "COMPLIANCE".
     fn check_retention(&self, new: &Self, now_ms: i64, is_bypassed: bool) -> S3Result<()> {
-        let is_strict = |lock: &Self| lock.mode.as_deref() == Some(COMPLIANCE);
-        let is_longer = new.until >= self.until && (is_strict(new) || !is_strict(self));
+        let is_longer = new.until >= self.until && new.mode == self.mode;
         if self.retains(now_ms, is_bypassed) && !is_longer {
             Err(denied())
         } else {
@@ -314,6 +313,7 @@ mod tests {
             (lock("GOVERNANCE", 10), lock("GOVERNANCE", 9), false),
             (lock("COMPLIANCE", 10), lock("COMPLIANCE", 11), true),
             (lock("COMPLIANCE", 10), lock("GOVERNANCE", 11), false),
+            (lock("GOVERNANCE", 10), lock("COMPLIANCE", 11), false),
             (lock("GOVERNANCE", 10), Lock::default(), false),
         ] {
             let checked = old.check_retention(&new, 5_000, false);
