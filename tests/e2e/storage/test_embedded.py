@@ -350,6 +350,21 @@ def test_versions_are_kept_where_a_bucket_has_them(s3):
     s3.delete_bucket(Bucket="versions")
 
 
+def test_a_read_of_a_deleted_object_names_its_marker(s3, name):
+    make(s3, name)
+    s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
+    place = {"Bucket": name, "Key": "k"}
+    marker = s3.delete_object(**place)["VersionId"]
+    for version, status in [({}, 404), ({"VersionId": marker}, 405)]:
+        with pytest.raises(ClientError) as caught:
+            s3.head_object(**place, **version)
+        head = caught.value.response["ResponseMetadata"]
+        named = [head["HTTPHeaders"].get(f"x-amz-{name}") for name in ("delete-marker", "version-id")]
+        assert (head["HTTPStatusCode"], named) == (status, ["true", marker])
+    s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Suspended"})
+    assert "VersionId" not in upload_in_parts(s3, place, [b"part"])
+
+
 def test_each_object_of_a_deletion_may_have_a_condition(s3, name):
     make(s3, name)
     etag = [s3.put_object(Bucket=name, Key=key, Body=b"1")["ETag"] for key in ("any", "other", "same")][0]

@@ -15,7 +15,7 @@ use super::files::{ChecksumValue, DEFAULT_ALGORITHM, DeclaredDigests};
 use super::parts::Part;
 use super::store::{BucketStore, FileChanges};
 use super::uploads::{self, PART_NUMBER_MAX, StoredPart, Upload, UploadRef};
-use super::versions::{KeyState, NewVersion, ObjectEntry, Version, WriteCondition};
+use super::versions::{KeyState, NULL, NewVersion, ObjectEntry, Version, WriteCondition};
 use super::{lifecycle, lists};
 use crate::store::{StoreError, Transaction, internal};
 
@@ -396,7 +396,7 @@ pub(super) async fn complete(
         bucket: Some(input.bucket),
         key: Some(input.key),
         e_tag: Some(ETag::Strong(entry.etag)),
-        version_id,
+        version_id: version_id.filter(|version| version != NULL),
         expiration,
         checksum_crc32: sum.checksum_crc32,
         checksum_crc32c: sum.checksum_crc32c,

@@ -177,7 +177,7 @@ pub(super) async fn put(
     Ok(PutObjectOutput {
         e_tag,
         expiration,
-        // Unlike other responses, that of `PutObject` omits the version id `null` in a bucket with
+        // Unlike other responses, those of uploads omit the version id `null` in a bucket with
         // suspended versioning.
         version_id: version_id.filter(|version| version != versions::NULL),
         checksum_crc32: sum.checksum_crc32,

@@ -390,7 +390,7 @@ impl SettingsRoute {
         kind: &'static SettingKind,
     ) -> S3Result<S3Response<Body>> {
         if UNDELETABLE.contains(&kind.name) {
-            return Err(versions::not_allowed().into());
+            return Err(versions::not_allowed());
         }
         let deleted = self.0.write(move |_, tx, _| {
             let bucket = buckets::lock(tx, &bucket)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use http::StatusCode;
-use http::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
+use http::header::{HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use s3s::dto::{ETag, ETagCondition, StorageClass, Timestamp};
 use s3s::{S3Error, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
@@ -206,9 +206,31 @@ pub(super) fn no_version() -> S3Error {
     s3_error!(NoSuchVersion, "The specified version does not exist.")
 }
 
-pub(super) fn not_allowed() -> RequestError {
+fn no_key() -> S3Error {
+    s3_error!(NoSuchKey, "The specified key does not exist.")
+}
+
+pub(super) fn not_allowed() -> S3Error {
     let text = "The specified method is not allowed against this resource.";
-    s3_error!(MethodNotAllowed, "{text}").into()
+    s3_error!(MethodNotAllowed, "{text}")
+}
+
+/// Adds the headers by which a client tells a deleted object from one that never existed. Source:
+/// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/DeleteMarker.html>
+fn with_marker(mut error: S3Error, marker: &Version) -> S3Error {
+    let mut headers = HeaderMap::new();
+    for (name, text) in [
+        ("content-type", "application/xml"),
+        ("x-amz-delete-marker", "true"),
+        ("x-amz-version-id", &marker.version),
+    ] {
+        // Harmless: a version id is ASCII.
+        if let Ok(value) = HeaderValue::from_str(text) {
+            headers.insert(name, value);
+        }
+    }
+    error.set_headers(headers);
+    error
 }
 
 /// The condition under which an object is written.
@@ -286,7 +308,7 @@ impl WriteCondition {
             (ETagCondition::ETag(etag), Some(existing)) => existing.etag().strong_cmp(etag),
         };
         if self.if_match.is_some() && existing.is_none() {
-            return Err(s3_error!(NoSuchKey, "The specified key does not exist."));
+            return Err(no_key());
         }
         let holds = self.if_match.as_ref().is_none_or(matches)
             && !self.if_none_match.as_ref().is_some_and(matches);
@@ -409,12 +431,13 @@ impl KeyState {
     ) -> Result<Version, RequestError> {
         match (self.find(tx, version)?, version) {
             (Some(found), _) if found.file.is_some() => Ok(found),
-            (Some(_), Some(_)) => Err(not_allowed()),
+            (Some(marker), Some(_)) => Err(with_marker(not_allowed(), &marker).into()),
+            (Some(marker), None) => Err(with_marker(no_key(), &marker).into()),
             (None, Some(version)) if self.bucket.versioning.is_none() && version != NULL => {
                 Err(invalid_version(version).into())
             }
             (None, Some(_)) => Err(no_version().into()),
-            (_, None) => Err(s3_error!(NoSuchKey, "The specified key does not exist.").into()),
+            (None, None) => Err(no_key().into()),
         }
     }
 
@@ -425,7 +448,7 @@ impl KeyState {
         version: Option<&str>,
     ) -> Result<Version, RequestError> {
         match (&self.newest, version) {
-            (Some(newest), None) if newest.file.is_none() => Err(not_allowed()),
+            (Some(newest), None) if newest.file.is_none() => Err(not_allowed().into()),
             _ => self.object(tx, version),
         }
     }
