@@ -97,6 +97,7 @@ def test_objects_are_written_read_listed_and_deleted(s3):
         assert [prefix["Prefix"] for prefix in page["CommonPrefixes"]] == ["a/"]
         assert [found["Key"] for found in page["Contents"]] == ["b"]
         assert page["IsTruncated"]
+        assert "Delimiter" not in listed(Bucket="objects", Delimiter="")
     rest = s3.list_objects(Bucket="objects", Delimiter="/", Marker="a/")
     assert [prefix["Prefix"] for prefix in rest["CommonPrefixes"]] == ["c/"]
 

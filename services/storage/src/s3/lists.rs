@@ -177,7 +177,10 @@ pub(super) async fn objects_v2(
         next_continuation_token: page.next.map(|(key, _)| BASE64_URL_SAFE_NO_PAD.encode(key)),
         contents: encoding.objects(page.versions, owner.as_ref()),
         common_prefixes: encoding.prefixes(page.prefixes),
-        delimiter: input.delimiter.map(|delimiter| encoding.of(delimiter)),
+        delimiter: input
+            .delimiter
+            .filter(|delimiter| !delimiter.is_empty())
+            .map(|delimiter| encoding.of(delimiter)),
         encoding_type: encoding.0,
         request_charged: None,
     };
