@@ -383,7 +383,7 @@ pub(crate) fn rewritten(headers: &mut HeaderMap, document: &Element) -> Body {
 async fn with_events(
     app: &dyn ProxyHost,
     cx: &Context,
-    S3Target { bucket, key, .. }: &S3Target,
+    address @ S3Target { bucket, key, .. }: &S3Target,
     head: Parts,
     body: Body,
 ) -> Result<Response<Body>, ApiError> {
@@ -398,6 +398,18 @@ async fn with_events(
         let body = read_request_document(app, &head.headers, body).await?;
         let response = Box::pin(configure(&cx, &head, bucket, &body)).await;
         return Ok(response.map(Body::from));
+    }
+    let is_status = key.is_empty() && address.parameter("policyStatus").is_some();
+    if is_status && head.method == Method::GET && app.is_embedded(Service::S3) {
+        // The server knows whether the bucket exists, but only gateways evaluate its policy.
+        let response = pass(app, Request::from_parts(head, body)).await?;
+        if !response.status().is_success() {
+            return Ok(response);
+        }
+        let document = public_access::status(&cx, bucket).await?;
+        let (mut head, _) = response.into_parts();
+        head.headers.remove(CONTENT_LENGTH);
+        return Ok(Response::from_parts(head, Body::from(document)));
     }
     let Some(followed) = TrackedRequest::from_request(&cx, &head, bucket, key).await? else {
         return pass(app, Request::from_parts(head, body)).await;

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::policy::{Effect, Policy, Principal, Statement};
+use hearth_kit::Context;
 
 use super::lookup;
 use super::xml::Element;
@@ -52,6 +53,15 @@ pub(super) fn is_public(statement: &Statement) -> bool {
         fixing.any(|one| one.eq_ignore_ascii_case(key)) && !values.iter().any(is_open)
     });
     statement.effect == Effect::Allow && is_for_all && !is_fixed
+}
+
+/// Returns the document of `GetBucketPolicyStatus`. `cx` is in the account of the bucket's owner.
+pub(crate) async fn status(cx: &Context, bucket: &str) -> Result<String, ApiError> {
+    let policy = hearth_s3events::policy_of(cx, bucket).await?;
+    let is_public = policy.is_some_and(|policy| policy.statement.iter().any(is_public));
+    Ok(format!(
+        "<PolicyStatus><IsPublic>{is_public}</IsPublic></PolicyStatus>"
+    ))
 }
 
 /// Denies a request if the bucket policy is public and the given Block Public Access setting is

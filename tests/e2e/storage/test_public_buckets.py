@@ -188,6 +188,12 @@ def test_anonymous_clients_get_what_the_bucket_policy_allows_to_everybody(cluste
     assert status("GET", "/open/a") == 403
 
 
+def test_the_status_of_a_policy_says_whether_it_is_public(s3, bucket):
+    assert not s3.get_bucket_policy_status(Bucket=bucket)["PolicyStatus"]["IsPublic"]
+    publish(s3, bucket, allow("s3:GetObject", f"arn:aws:s3:::{bucket}/*"))
+    assert s3.get_bucket_policy_status(Bucket=bucket)["PolicyStatus"]["IsPublic"]
+
+
 def test_a_website_serves_index_and_error_documents_and_redirects(cluster, s3, bucket):
     page = lambda path, **headers: request(cluster, "GET", path, Host=f"{bucket}.s3-website.localhost", **headers)
     assert (page("/").status, b"NoSuchWebsiteConfiguration" in page("/").data) == (404, True)

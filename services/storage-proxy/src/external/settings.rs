@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use hearth_aws_client::Body;
 use hearth_aws_protocol::ApiError;
-use hearth_s3events::{BucketSettings, policy_of};
+use hearth_s3events::BucketSettings;
 use http::header::HeaderValue;
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
@@ -11,7 +11,7 @@ use http::{Method, Response, StatusCode};
 use super::kinds::{self, Keeper, Kind, Unset};
 use super::{Bucket, encryption, error, error_response, no_such_bucket, not_implemented, response};
 use crate::buckets::{read_request_document, rewritten};
-use crate::public_access::is_public;
+use crate::public_access;
 use crate::xml::Element;
 
 /// A header of responses about lifecycle rules. Terraform polls until it appears.
@@ -183,9 +183,7 @@ impl Bucket<'_> {
         if !self.exists().await? {
             return Ok(no_such_bucket());
         }
-        let policy = policy_of(&self.cx, &self.target.bucket).await?;
-        let is_public = policy.is_some_and(|policy| policy.statement.iter().any(is_public));
-        let document = format!("<PolicyStatus><IsPublic>{is_public}</IsPublic></PolicyStatus>");
+        let document = public_access::status(&self.cx, &self.target.bucket).await?;
         Ok(response(StatusCode::OK, document))
     }
 }
