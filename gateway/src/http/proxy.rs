@@ -1,5 +1,5 @@
-//! Forwards requests to external servers: verify the signature, authorize, and re-sign. Bodies to
-//! and from S3 are streamed. The rules are in `crate::proxy`.
+//! Requests to the storage and to external servers: verify the signature, authorize, and pass on.
+//! Bodies to and from S3 are streamed. The rules are in `crate::proxy`.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -34,6 +34,7 @@ use super::{body, hosts, origin, services};
 use crate::app::App;
 use crate::buckets::{self, AuthorizedS3Target};
 use crate::proxy::bucket_tags::{ControlRequest, is_control_request};
+use crate::proxy::trailer::TrailerVerifier;
 use crate::proxy::website::PageRequest;
 use crate::proxy::{json, s3};
 use crate::{platform, proxy};
@@ -44,8 +45,8 @@ const JSON_MAX_BYTES: usize = 17 << 20;
 const CONTROL_MAX_BYTES: usize = 256 << 10;
 /// The header with the length of a chunked body after its chunk framing is removed.
 const DECODED_LENGTH: HeaderName = HeaderName::from_static("x-amz-decoded-content-length");
-/// The header that names the checksum trailers after the last chunk. These trailers are not
-/// forwarded.
+/// The header that names the checksum trailers after the last chunk. The gateway verifies them,
+/// and does not forward them.
 const TRAILER: HeaderName = HeaderName::from_static("x-amz-trailer");
 /// The header with the region of a bucket.
 const BUCKET_REGION: HeaderName = HeaderName::from_static("x-amz-bucket-region");
@@ -327,23 +328,24 @@ async fn forward_s3_request(
             return Err(reject(error, !is_read));
         }
     };
-    let chunks = match streamed {
+    let (chunks, trailer) = match streamed {
         StreamedBody::Plain(declared) => {
             declare_digest(&mut parts, &declared);
-            None
+            (None, None)
         }
         StreamedBody::Chunked(chunks) => {
-            unframe(&mut parts);
-            Some(chunks)
+            let trailer = unframe(&mut parts).map_err(|error| reject(error, true))?;
+            (Some(chunks), trailer)
         }
     };
-    let is_read = Arc::new(AtomicBool::new(false));
+    let outcome = Arc::new(BodyOutcome::default());
     let has_body = !body.is_end_stream();
     let passed = ForwardedBody {
         body,
         chunks,
         rest: Bytes::new(),
-        is_read: Arc::clone(&is_read),
+        trailer,
+        outcome: Arc::clone(&outcome),
         is_authorized: authorized
             .as_ref()
             .filter(|_| has_body)
@@ -354,7 +356,9 @@ async fn forward_s3_request(
         Some((cx, address)) => Box::pin(buckets::send(&**app, &cx, &address, request)).await,
         None => proxy::forward(&**app, Service::S3, request).await,
     };
-    reply.map_err(|error| reject(error, !is_read.load(Ordering::Relaxed)))
+    // The server only knows that the body was cut off.
+    let reply = outcome.error.lock().take().map_or(reply, Err);
+    reply.map_err(|error| reject(error, !outcome.is_read.load(Ordering::Relaxed)))
 }
 
 /// Checks the caller and the permissions, and rewrites the URL for the server. A browser's
@@ -431,11 +435,12 @@ fn declare_digest(parts: &mut Parts, digest: &str) {
     }
 }
 
-/// Rewrites the head of a request whose chunked encoding is being removed.
-fn unframe(parts: &mut Parts) {
+/// Rewrites the head of a request whose chunked encoding is being removed. Returns the verifier of
+/// its trailer, if it has one.
+fn unframe(parts: &mut Parts) -> Result<Option<TrailerVerifier>, ApiError> {
     declare_digest(parts, UNSIGNED_PAYLOAD);
     let headers = &mut parts.headers;
-    headers.remove(TRAILER);
+    let trailer = headers.remove(TRAILER);
     headers.remove(TRANSFER_ENCODING);
     headers.remove(CONTENT_LENGTH);
     if let Some(length) = headers.remove(DECODED_LENGTH) {
@@ -455,16 +460,47 @@ fn unframe(parts: &mut Parts) {
     {
         headers.insert(CONTENT_ENCODING, value);
     }
+    trailer.as_ref().map(TrailerVerifier::new).transpose()
 }
 
-/// A body being forwarded from the client to the external server.
+/// A body being forwarded from the client to the storage or an external server.
 struct ForwardedBody {
     body: Incoming,
     chunks: Option<Box<ChunkDecoder>>,
     /// Bytes of the last frame that are not read yet.
     rest: Bytes,
-    is_read: Arc<AtomicBool>,
+    trailer: Option<TrailerVerifier>,
+    outcome: Arc<BodyOutcome>,
     is_authorized: Option<buckets::ValidityFn>,
+}
+
+#[derive(Default)]
+struct BodyOutcome {
+    is_read: AtomicBool,
+    /// The response to a body with a wrong framing, signature or checksum.
+    error: parking_lot::Mutex<Option<ApiError>>,
+}
+
+impl ForwardedBody {
+    /// Returns the next piece of content that may be forwarded, unless more input is needed.
+    fn decode(&mut self) -> Result<Option<Bytes>, ApiError> {
+        let Some(chunks) = &mut self.chunks else {
+            return Ok(None);
+        };
+        while let Some(piece) = chunks.next(&mut self.rest)? {
+            let ready = match &mut self.trailer {
+                Some(trailer) => trailer.add(piece),
+                None => Some(piece),
+            };
+            if ready.is_some() {
+                return Ok(ready);
+            }
+        }
+        match self.trailer.take_if(|_| chunks.is_complete()) {
+            Some(trailer) => trailer.finish(chunks.checksum_trailer()),
+            None => Ok(None),
+        }
+    }
 }
 
 /// The reason why a body ends early. The external server must not store a partial object.
@@ -472,8 +508,8 @@ struct ForwardedBody {
 enum ForwardError {
     #[error("the client's connection ended")]
     Client(#[source] hyper::Error),
-    #[error("the body's chunked encoding is malformed")]
-    Chunks(#[source] ApiError),
+    #[error("the body's chunks are invalid")]
+    Chunks,
     #[error("the body ended before its last chunk")]
     Cut,
     #[error("the bucket was deleted or its account was suspended during the request")]
@@ -490,11 +526,12 @@ impl hyper::body::Body for ForwardedBody {
     ) -> Poll<Option<Result<Frame<Bytes>, ForwardError>>> {
         let this = &mut *self;
         loop {
-            if let Some(chunks) = &mut this.chunks {
-                match chunks.next(&mut this.rest) {
-                    Ok(Some(content)) => return Poll::Ready(Some(Ok(Frame::data(content)))),
-                    Ok(None) => {}
-                    Err(error) => return Poll::Ready(Some(Err(ForwardError::Chunks(error)))),
+            match this.decode() {
+                Ok(Some(content)) => return Poll::Ready(Some(Ok(Frame::data(content)))),
+                Ok(None) => {}
+                Err(error) => {
+                    this.outcome.error.lock().get_or_insert(error);
+                    return Poll::Ready(Some(Err(ForwardError::Chunks)));
                 }
             }
             let frame = ready!(Pin::new(&mut this.body).poll_frame(cx));
@@ -502,7 +539,7 @@ impl hyper::body::Body for ForwardedBody {
                 return Poll::Ready(Some(Err(ForwardError::OwnerChanged)));
             }
             let Some(frame) = frame.transpose().map_err(ForwardError::Client)? else {
-                this.is_read.store(true, Ordering::Relaxed);
+                this.outcome.is_read.store(true, Ordering::Relaxed);
                 let is_cut = this
                     .chunks
                     .as_ref()

@@ -244,7 +244,7 @@ def test_a_part_is_read_with_its_own_checksum(s3, name, kind):
     assert code(s3.get_object_attributes, **place, ObjectAttributes=["Color"]) == ("InvalidArgument", 400)
 
 
-def test_a_checksum_after_the_body_selects_the_algorithm(cluster, name):
+def test_a_checksum_after_the_body_is_verified(cluster, name):
     s3 = cluster.client(service="s3")
     make(s3, name)
     place = {"Bucket": name, "Key": "k"}
@@ -258,6 +258,22 @@ def test_a_checksum_after_the_body_selects_the_algorithm(cluster, name):
     sent = {**place, "Body": b"text", "ChecksumAlgorithm": "SHA256"}
     for response in (s3.put_object(**sent), s3.upload_part(**sent, UploadId=upload, PartNumber=1)):
         assert response.get("ChecksumSHA256") == base64.b64encode(hashlib.sha256(b"text").digest()).decode()
+
+    def corrupt(request, **_):
+        request.body = request.body.read().replace(b"next", b"nest")
+        request.headers["Content-Length"] = str(len(request.body))
+        del request.headers["Transfer-Encoding"]
+
+    s3.meta.events.register("before-send.s3.PutObject", corrupt)
+    for algorithm in ("CRC32", "SHA1", "SHA256"):
+        assert code(s3.put_object, **place, Body=b"next", ChecksumAlgorithm=algorithm) == ("BadDigest", 400)
+    assert cluster.client(service="s3").get_object(**place)["Body"].read() == b"text"
+
+
+def test_a_checksum_that_cannot_be_verified_is_rejected(s3, name):
+    make(s3, name)
+    checksum = base64.b64encode(hashlib.sha512(b"other").digest()).decode()
+    assert code(s3.put_object, Bucket=name, Key="k", Body=b"text", ChecksumSHA512=checksum) == ("InvalidRequest", 400)
 
 
 def test_a_composite_checksum_needs_consecutive_parts(s3, name):

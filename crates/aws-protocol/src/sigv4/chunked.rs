@@ -37,6 +37,7 @@ pub struct ChunkDecoder {
     signer: Option<ChunkSigner>,
     state: State,
     line: Vec<u8>,
+    checksum: String,
 }
 
 /// The inputs to a chunk's signature.
@@ -80,12 +81,18 @@ impl ChunkDecoder {
             signer,
             state: State::Size,
             line: Vec::new(),
+            checksum: String::new(),
         }
     }
 
     /// Whether the last chunk has arrived.
     pub fn is_complete(&self) -> bool {
         matches!(self.state, State::End)
+    }
+
+    /// Returns the line of the checksum that followed the last chunk. It is empty if there was none.
+    pub fn checksum_trailer(&self) -> &str {
+        &self.checksum
     }
 
     /// Consumes bytes from the front of `input` and returns the next piece of the content. `None`:
@@ -138,7 +145,13 @@ impl ChunkDecoder {
             State::Separator if line.is_empty() => State::Size,
             State::Separator => return Err(broken()),
             State::Trailers if line.is_empty() => State::End,
-            State::Trailers => return Ok(()),
+            State::Trailers => {
+                let line = String::from_utf8_lossy(line);
+                if line.to_ascii_lowercase().starts_with("x-amz-checksum-") {
+                    self.checksum = line.into_owned();
+                }
+                return Ok(());
+            }
             _ => {
                 let line = std::str::from_utf8(line).map_err(|_| broken())?;
                 let (size, extension) = line.split_once(';').unwrap_or((line, ""));

@@ -391,6 +391,12 @@ impl FileStore {
     }
 }
 
+pub(super) fn unsupported_checksum() -> s3s::S3Error {
+    let text = "Checksum algorithm provided is unsupported. Please try again with any of the valid \
+        types: [CRC32, CRC32C, CRC64NVME, SHA1, SHA256]";
+    s3_error!(InvalidRequest, "{text}")
+}
+
 impl DeclaredDigests {
     /// Asks for a checksum to be computed with `algorithm`, without an expected value to verify.
     pub(super) fn with_algorithm(algorithm: &str) -> Self {
@@ -477,11 +483,7 @@ impl DeclaredDigests {
             Some("SHA1") => hasher.sha1 = Some(s3s::crypto::Checksum::new()),
             Some("SHA256") => hasher.sha256 = Some(s3s::crypto::Checksum::new()),
             Some("CRC64NVME") => hasher.crc64nvme = Some(s3s::crypto::Checksum::new()),
-            Some(_) => {
-                let text = "Checksum algorithm provided is unsupported. Please try again with any \
-                    of the valid types: [CRC32, CRC32C, CRC64NVME, SHA1, SHA256]";
-                return Err(s3_error!(InvalidRequest, "{text}"));
-            }
+            Some(_) => return Err(unsupported_checksum()),
         }
         Ok(hasher)
     }

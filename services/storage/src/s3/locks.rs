@@ -123,7 +123,7 @@ impl Lock {
     }
 
     /// Checks that the retention `new` may replace this one. Extending a retention is always
-    /// allowed. Another mode is not, because nobody can undo "COMPLIANCE".
+    /// allowed. Another mode is not, because "COMPLIANCE" cannot be undone.
     fn check_retention(&self, new: &Self, now_ms: i64, is_bypassed: bool) -> S3Result<()> {
         let is_longer = new.until >= self.until && new.mode == self.mode;
         if self.retains(now_ms, is_bypassed) && !is_longer {

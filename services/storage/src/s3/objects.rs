@@ -98,7 +98,7 @@ macro_rules! declared {
 pub(super) use declared;
 
 /// Returns the algorithm of a checksum that the client sent after the body, as SDKs do over TLS.
-/// Gateways remove that trailer, so only this header names it.
+/// Gateways verify and remove that trailer, so only this header names it.
 pub(super) fn trailer_algorithm(headers: &HeaderMap) -> Option<ChecksumAlgorithm> {
     let named = headers.get("x-amz-sdk-checksum-algorithm")?.as_bytes();
     let known = DeclaredDigests::sums(&Checksum::default()).map(|(name, _)| name);

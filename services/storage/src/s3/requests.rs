@@ -9,11 +9,22 @@ use s3s::{Body, HttpRequest, S3Error, S3ErrorCode, S3Result, s3_error};
 
 use super::error::{self, RequestError, malformed_xml};
 use super::store::named_owner;
-use super::{S3Frontend, buckets, metadata};
+use super::{S3Frontend, buckets, files, metadata};
 use crate::limits;
 use crate::space::{BLOCK_BYTES, MANAGEMENT};
 
 const COPY_SOURCE: &str = "x-amz-copy-source";
+/// The ends of the names `x-amz-checksum-*`.
+const CHECKSUM_HEADERS: [&str; 8] = [
+    "algorithm",
+    "crc32",
+    "crc32c",
+    "crc64nvme",
+    "mode",
+    "sha1",
+    "sha256",
+    "type",
+];
 /// The maximum size of a tagging document.
 const TAGS_MAX_BYTES: usize = 64 << 10;
 /// The settings that a client may have to change before it can delete data.
@@ -134,6 +145,13 @@ fn normalize_headers(headers: &mut HeaderMap) -> S3Result<()> {
                 ("ArgumentValue", COPY_SOURCE),
             ],
         ));
+    }
+    // The s3s crate ignores the checksums of algorithms that it does not know.
+    let mut checksums = headers
+        .keys()
+        .filter_map(|name| name.as_str().strip_prefix("x-amz-checksum-"));
+    if checksums.any(|name| !CHECKSUM_HEADERS.contains(&name)) {
+        return Err(files::unsupported_checksum());
     }
     metadata::normalize(headers);
     Ok(())
