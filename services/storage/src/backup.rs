@@ -162,7 +162,7 @@ impl<R: BufRead> BackupReader<R> {
         if reader.next_entry()?.as_deref() != Some(ORIGIN) {
             return Err(unexpected_entry());
         }
-        let origin = serde_json::from_slice::<Origin>(&reader.read_entry()?);
+        let origin = hearth_bounded::json::from_slice::<Origin>(&reader.read_entry()?);
         let origin = origin.map_err(|error| damaged(&format!("damaged: {error}")))?;
         check_version(
             "schema",

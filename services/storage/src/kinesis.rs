@@ -34,7 +34,7 @@ use crate::json::{Backend, JsonResponse, Owner, RequestFailure, store_failure};
 use crate::space::{BLOCK_BYTES, MANAGEMENT};
 use crate::store::schema::{Table, Type};
 use crate::store::usage::Resource;
-use crate::store::{Lock, Store, StoreError, Transaction, internal, params};
+use crate::store::{Lock, Store, StoreError, Transaction, from_stored, internal, params};
 
 pub(crate) const TABLES: &[Table] = &[
     Table {
@@ -138,7 +138,7 @@ impl Stream {
         let Some((id, document)) = tx.first::<(i64, String)>(sql, params![name])? else {
             return Ok(None);
         };
-        Ok(Some((id, serde_json::from_str(&document)?)))
+        Ok(Some((id, from_stored(&document)?)))
     }
 
     /// Creates or replaces the stream's row. The transaction must have its exclusive lock.

@@ -30,7 +30,7 @@ const UNBOUNDED: [&str; 9] = [
 const UNALLOCATED: [&str; 2] = ["IgnoredAny>", "RawValue>"];
 
 /// The files that may call the libraries, each with the reason.
-const EXEMPT: [(&str, &str); 22] = [
+const EXEMPT: [(&str, &str); 24] = [
     (
         "services/dynamodb/src/decode.rs",
         "a parser with its own limits",
@@ -63,6 +63,11 @@ const EXEMPT: [(&str, &str); 22] = [
         "a raw value",
     ),
     (
+        "services/storage/src/dynamodb/idempotency.rs",
+        "the digest of a decoded request",
+    ),
+    ("services/storage/src/store/value.rs", "a stored document"),
+    (
         "services/storage-proxy/src/document.rs",
         "a parser with its own limits",
     ),
@@ -87,10 +92,8 @@ const EXEMPT: [(&str, &str); 22] = [
 
 fn find_calls(root: &Path, path: &Path, found: &mut Vec<String>) {
     let name = path.strip_prefix(root).unwrap().display().to_string();
-    // The embedded servers run in a process of their own, which has a memory limit.
-    let is_isolated = name == "services/storage";
     let is_test = name.ends_with("tests") || name.ends_with("tests.rs");
-    if is_isolated || is_test || EXEMPT.iter().any(|(file, _)| *file == name) {
+    if is_test || EXEMPT.iter().any(|(file, _)| *file == name) {
         return;
     }
     if path.is_dir() {

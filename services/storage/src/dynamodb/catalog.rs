@@ -10,7 +10,7 @@ use super::format::{self, ThroughputSettings};
 use super::streams::Stream;
 use crate::store::schema::Type::{Bytes, Integer, Text};
 use crate::store::usage::Resource;
-use crate::store::{Lock, StoreError, Transaction, params, schema};
+use crate::store::{Lock, StoreError, Transaction, from_stored, params, schema};
 
 pub(crate) const TABLES: &[schema::Table] = &[
     schema::Table {
@@ -116,7 +116,7 @@ impl Table {
     pub(super) fn find(tx: &Transaction<'_>, name: &str) -> Result<Option<Self>, StoreError> {
         let sql = "SELECT definition FROM dynamodb_tables WHERE name = $1";
         let row = tx.first::<(String,)>(sql, params![name])?;
-        Ok(row.map(|(text,)| serde_json::from_str(&text)).transpose()?)
+        Ok(row.map(|(text,)| from_stored(&text)).transpose()?)
     }
 
     /// Keeps all other writers out of the table with this name, which need not exist.
@@ -132,9 +132,7 @@ impl Table {
         let sql = "SELECT definition FROM dynamodb_tables WHERE has_expiring_data = 1 AND name > $1
             ORDER BY name LIMIT 100";
         let rows = tx.query::<(String,)>(sql, params![after])?;
-        rows.iter()
-            .map(|(text,)| Ok(serde_json::from_str(text)?))
-            .collect()
+        rows.iter().map(|(text,)| Ok(from_stored(text)?)).collect()
     }
 
     pub(super) fn save(&self, tx: &Transaction<'_>) -> Result<(), StoreError> {

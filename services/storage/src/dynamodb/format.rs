@@ -14,6 +14,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::{RawValue, to_raw_value};
 
+use crate::store::from_stored;
+
 /// The start of the ARN that earlier releases stored for a key that AWS would manage.
 const MANAGED_KEY_PREFIX: &str = "arn:aws:kms:dynoxide:000000000000:key/";
 const ON_DEMAND: &str = "PAY_PER_REQUEST";
@@ -38,7 +40,7 @@ impl<T: Serialize> Serialize for JsonText<T> {
 impl<'de, T: DeserializeOwned> Deserialize<'de> for JsonText<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        serde_json::from_str(&text)
+        from_stored(&text)
             .map(Self)
             .map_err(serde::de::Error::custom)
     }
@@ -211,7 +213,7 @@ pub(super) fn read(
     row: &RawValue,
     settings: &ThroughputSettings,
 ) -> serde_json::Result<TableDefinition> {
-    let row: Row = serde_json::from_str(row.get())?;
+    let row: Row = from_stored(row.get())?;
     let is_on_demand = row.billing_mode.as_deref() == Some(ON_DEMAND);
     let throughput = |name: &str, column, limits| {
         read_throughput(settings.get(name), column, limits, is_on_demand)

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::digest::JsonDigest;
 use super::{Request, Result};
-use crate::store::{Lock, Transaction, params};
+use crate::store::{Lock, Transaction, from_stored, params};
 
 /// "A client request token is valid for 10 minutes after the first request that uses it."
 const VALID_MS: u64 = 600_000;
@@ -70,7 +70,7 @@ impl Token {
         let Some((_, outcome)) = found.filter(|(expires, _)| *expires > request.now_ms) else {
             return Ok(None);
         };
-        let mut outcome: Outcome = serde_json::from_str(&outcome)?;
+        let mut outcome: Outcome = from_stored(&outcome)?;
         if outcome.digest != self.digest {
             return Err(RequestError::IdempotentParameterMismatch.into());
         }
@@ -96,7 +96,7 @@ impl Token {
     ) -> Result<()> {
         let outcome = serde_json::to_string(&Outcome {
             digest: self.digest.clone(),
-            response: serde_json::from_str(response)?,
+            response: from_stored(response)?,
             read_units,
         })?;
         Ok(tx.execute(

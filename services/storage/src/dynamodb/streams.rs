@@ -15,7 +15,7 @@ use time::OffsetDateTime;
 use super::catalog::{Table, lock_name};
 use super::rows::signed;
 use super::{DynamoError, Request, Result, invalid};
-use crate::store::{FromRow, Lock, Page, StoreError, Transaction, params};
+use crate::store::{FromRow, Lock, Page, StoreError, Transaction, from_stored, params};
 
 /// The id of the only shard of every stream.
 const SHARD: &str = "shardId-00000000000000000001-00000001";
@@ -435,7 +435,7 @@ impl FromRow for RecordRow {
 }
 
 fn event(region: &str, stream: &Stream, row: &RecordRow) -> Result<Event> {
-    let record: Record<Box<RawValue>> = serde_json::from_str(&row.json)?;
+    let record: Record<Box<RawValue>> = from_stored(&row.json)?;
     let mut head = json!({
         "eventID": format!("{:x}", md5::compute(format!("{}/{}", stream.created, row.id))),
         "eventName": record.event,

@@ -9,6 +9,7 @@ use serde_json::Value;
 use tracing::error;
 
 use super::Backend;
+use crate::store::from_stored;
 
 /// The format of the documents in a request and its response.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +43,7 @@ impl WireFormat {
             return Some(text.into());
         };
         let written = blocking::run(move || {
-            serde_json::from_str::<Value>(&text).map(|document| cbor::write(&document, blob))
+            from_stored::<Value>(&text).map(|document| cbor::write(&document, blob))
         });
         let error = match written.await {
             Ok(Ok(body)) => return Some(body.into()),

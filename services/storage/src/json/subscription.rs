@@ -19,6 +19,7 @@ use serde_json::{Map, Value, json};
 use super::form::WireFormat;
 use super::{Backend, JsonRequest, WAIT_MAX};
 use crate::services::{StorageBody, boxed};
+use crate::store::from_stored;
 
 pub(super) const OPERATION: &str = "SubscribeToShard";
 /// The longest time that a subscription lasts.
@@ -74,7 +75,7 @@ struct Position {
 /// Returns the request for the event after this one. `None` if the shard has ended.
 // Harmless: a shard's last event has no position, and the backend has parsed the request before.
 fn next_request(request: &JsonRequest, event: &str) -> Option<JsonRequest> {
-    let position: Position = serde_json::from_str(event).ok()?;
+    let position: Position = from_stored(event).ok()?;
     let number = position.continuation_sequence_number;
     let mut input: Map<String, Value> = hearth_bounded::json::from_slice(&request.body).ok()?;
     let position = json!({ "Type": "AFTER_SEQUENCE_NUMBER", "SequenceNumber": number });

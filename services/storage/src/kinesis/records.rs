@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use super::shards::{Shard, find_by_hash_key, id};
 use super::streams::RECORD_KIB;
 use super::{KinesisError, OperationResult, Request, Stream, consumers, invalid, missing};
-use crate::store::{Lock, Page, internal, params};
+use crate::store::{Lock, Page, from_stored, internal, params};
 
 /// The prefix of sequence numbers. AWS's numbers have 56 digits, too.
 const FIRST_DIGITS: &str = "49";
@@ -39,7 +39,7 @@ fn number(sequence: &str) -> Option<i64> {
 pub(super) fn time(unix_ms: i64) -> Value {
     let text = format!("{}.{:03}", unix_ms / 1_000, unix_ms % 1_000);
     // Harmless: the text is a number, because the time is after 1970.
-    serde_json::from_str(&text).unwrap_or(Value::Null)
+    from_stored(&text).unwrap_or(Value::Null)
 }
 
 /// A valid record that is not written yet.
@@ -249,7 +249,7 @@ fn page(request: &Request<'_, '_>, max_bytes: u64) -> OperationResult {
     let found = request.tx.first::<(String,)>(sql, params![stream_id])?;
     let (document,) =
         found.ok_or_else(|| missing("The stream of the iterator no longer exists."))?;
-    let stream: Stream = serde_json::from_str(&document)?;
+    let stream: Stream = from_stored(&document)?;
     request.check_owner(&stream.name)?;
     let limit = request.limit("Limit", GET_MAX);
     // A page that is cut ends with the first record that does not fit.

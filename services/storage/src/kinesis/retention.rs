@@ -7,7 +7,7 @@ use tracing::warn;
 
 use super::records::OVERHEAD_BYTES;
 use super::{HOUR_MS, Stream, Streams, stream_key};
-use crate::store::{BACKGROUND, Lock, Page, Store, StoreError, Transaction, params};
+use crate::store::{BACKGROUND, Lock, Page, Store, StoreError, Transaction, from_stored, params};
 
 const SWEEP_EVERY_MS: u64 = 60_000;
 /// The most rows and bytes that one transaction reads or deletes.
@@ -87,7 +87,7 @@ fn find_expired(tx: &Transaction<'_>, after: &str, now: i64) -> Result<ExpiredSt
     })?;
     let mut found = ExpiredStreams::default();
     for (document, oldest) in rows {
-        let mut stream: Stream = serde_json::from_str(&document)?;
+        let mut stream: Stream = from_stored(&document)?;
         if oldest.is_some_and(|oldest| oldest < horizon(&stream, now)) {
             found.with_old_records.push(stream.name.clone());
         }

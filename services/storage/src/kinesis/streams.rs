@@ -11,7 +11,7 @@ use super::shards::{self, ReshardPoint, Shard, find_by_hash_key};
 use super::{
     KinesisError, OperationResult, Request, Stream, consumers, invalid, missing, owner_of,
 };
-use crate::store::{Lock, Page, params};
+use crate::store::{Lock, Page, from_stored, params};
 
 /// The maximum number of streams of an account.
 const STREAMS_MAX: u64 = 1_000;
@@ -248,7 +248,7 @@ pub(super) fn list(request: &Request<'_, '_>) -> OperationResult {
     })?;
     let mut streams = Vec::new();
     for (document,) in rows {
-        streams.push(serde_json::from_str::<Stream>(&document)?);
+        streams.push(from_stored::<Stream>(&document)?);
     }
     streams.truncate(limit);
     let names: Vec<&str> = streams.iter().map(|stream| stream.name.as_str()).collect();

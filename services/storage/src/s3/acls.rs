@@ -13,6 +13,7 @@ use super::store::BucketStore;
 use super::versions::KeyState;
 use super::{buckets, settings};
 use crate::store::Transaction;
+use crate::store::from_stored;
 
 const EVERYBODY: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 const SIGNED: &str = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers";
@@ -273,7 +274,7 @@ pub(super) async fn of_bucket(
         buckets::get(tx, &input.bucket)?;
         let found = settings::read(tx, &input.bucket, OF_BUCKET)?;
         Ok(found
-            .map(|document| serde_json::from_slice(&document))
+            .map(|document| from_stored(&String::from_utf8_lossy(&document)))
             .transpose()?)
     });
     Ok(GetBucketAclOutput {

@@ -38,7 +38,8 @@ pub(super) fn reject_unsupported(_: Bytes) -> S3Result<Bytes> {
 
 /// Validates a policy, which is JSON.
 pub(super) fn policy(document: Bytes) -> S3Result<Bytes> {
-    match serde_json::from_slice::<serde_json::Map<String, serde_json::Value>>(&document) {
+    match hearth_bounded::json::from_slice::<serde_json::Map<String, serde_json::Value>>(&document)
+    {
         Ok(_) => Ok(document),
         Err(_) => Err(s3_error!(
             MalformedPolicy,

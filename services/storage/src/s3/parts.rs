@@ -18,7 +18,7 @@ use super::garbage::FileRef;
 use super::reading::{self, ByteSelection, ObjectRequest, ReadCondition};
 use super::store::BucketStore;
 use super::versions::{Version, timestamp};
-use crate::store::{StoreError, Transaction, params};
+use crate::store::{StoreError, Transaction, from_stored, params};
 
 /// The maximum number of parts per response.
 const PAGE_MAX: i32 = 1_000;
@@ -50,7 +50,7 @@ fn read(tx: &Transaction<'_>, bucket: &str, version: &Version) -> Result<Vec<Par
     let sql = "SELECT parts FROM s3_versions WHERE bucket = $1 AND key = $2 AND ordinal = $3";
     let values = params![bucket, version.key.as_bytes(), version.ordinal];
     let (parts,) = tx.first::<(String,)>(sql, values)?.unwrap_or_default();
-    Ok(serde_json::from_str(&parts)?)
+    Ok(from_stored(&parts)?)
 }
 
 /// Returns the files of a version, in the order of their content. A delete marker has none.

@@ -12,7 +12,7 @@ use super::store::BucketStore;
 use super::uploads::{Upload, UploadRef, parts};
 use super::versions::timestamp;
 use super::walk::{ListEntry, ListQuery, ListRow};
-use crate::store::{Transaction, params};
+use crate::store::{Transaction, from_stored, params};
 
 /// The maximum number of entries in a list.
 const LIST_MAX: i32 = 1_000;
@@ -122,7 +122,7 @@ fn page(
                 continue;
             }
         };
-        let upload: Upload = serde_json::from_str(&attributes)?;
+        let upload: Upload = from_stored(&attributes)?;
         page.uploads.push(MultipartUpload {
             initiated: Some(timestamp(begun)),
             key: Some(key),

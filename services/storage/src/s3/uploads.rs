@@ -20,7 +20,7 @@ use super::reading::ReadCondition;
 use super::store::{BucketStore, FileChanges, ROW_BYTES, counted, lock_keys};
 use super::versions::{Attributes, timestamp};
 use crate::space::BLOCK_BYTES;
-use crate::store::{FromRow, StoreError, Transaction, Value, params};
+use crate::store::{FromRow, StoreError, Transaction, Value, from_stored, params};
 
 /// The highest part number. Source:
 /// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>
@@ -89,7 +89,7 @@ impl UploadRef {
                 upload may have been aborted or completed.";
             return Err(s3_error!(NoSuchUpload, "{text}").into());
         };
-        Ok((serde_json::from_str(&attributes)?, is_late))
+        Ok((from_stored(&attributes)?, is_late))
     }
 }
 
@@ -421,7 +421,7 @@ impl FromRow for StoredPart {
     fn from_row(row: Vec<Value>) -> Result<Self, StoreError> {
         let (number, modified, size, etag, file, sum) =
             <(i32, i64, i64, String, String, Option<String>)>::from_row(row)?;
-        let sum = serde_json::from_str(sum.as_deref().unwrap_or("null"))?;
+        let sum = from_stored(sum.as_deref().unwrap_or("null"))?;
         Ok(Self {
             number,
             modified,

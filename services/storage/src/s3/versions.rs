@@ -20,7 +20,7 @@ use super::raw_headers::RawHeaders;
 use super::store::{BucketStore, FileChanges, ROW_BYTES, counted, lock_keys};
 use super::{objects, parts};
 use crate::space::BLOCK_BYTES;
-use crate::store::{FromRow, StoreError, Transaction, Value, params};
+use crate::store::{FromRow, StoreError, Transaction, Value, from_stored, params};
 
 /// The version id of objects that were written without versioning.
 pub(super) const NULL: &str = "null";
@@ -146,7 +146,7 @@ impl FromRow for Version {
     fn from_row(row: Vec<Value>) -> Result<Self, StoreError> {
         let (ordinal, key, version, modified, file, text) =
             <(i64, String, String, i64, Option<String>, String)>::from_row(row)?;
-        let entry: ObjectEntry = serde_json::from_str(&text)?;
+        let entry: ObjectEntry = from_stored(&text)?;
         Ok(Self {
             bytes: usage(&key, &text, file.is_some().then_some(entry.size)),
             ordinal,

@@ -38,7 +38,7 @@ pub use self::postgres::PostgresOptions;
 use self::sqlite::Sqlite;
 use self::transaction::{Access, Effects, Session};
 pub(crate) use self::transaction::{Lock, Page, Transaction};
-pub(crate) use self::value::{FromRow, ToValue, Value, params};
+pub(crate) use self::value::{FromRow, ToValue, Value, from_stored, params};
 use crate::space::Space;
 
 /// The longest time that a request waits for a database that accepts writes. A failover takes less.

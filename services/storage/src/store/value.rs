@@ -172,3 +172,8 @@ macro_rules! from_row {
 }
 
 from_row! { A; A B; A B C; A B C D; A B C D E; A B C D E F; A B C D E F G; }
+
+/// Parses JSON that the storage has written. A client's JSON needs `hearth_bounded::json`.
+pub(crate) fn from_stored<T: serde::de::DeserializeOwned>(text: &str) -> serde_json::Result<T> {
+    serde_json::from_str(text)
+}
