@@ -11,6 +11,7 @@ use base64::prelude::BASE64_STANDARD;
 use crate::action::{ActionKind, ReturnValues};
 use crate::capacity::CapacityDetail;
 use crate::expression::{Condition, Projection};
+use crate::keys::PARTITION_KEY_MAX_BYTES;
 use crate::requests::RequestKind;
 use crate::search::{SearchKind, Selection, partition_values};
 use crate::tables::check_table_name;
@@ -223,32 +224,41 @@ impl TableAccess<'_> {
     }
 
     /// Returns the value of `dynamodb:LeadingKeys`, given the partition key of the table or the
-    /// index. `None` if the request can reach any partition. Binary values are in base64.
+    /// index. `None` if the request can reach any partition, or names a value that no key can have.
+    /// Binary values are in base64.
     pub fn leading_keys(&self, partition_key: &str) -> Option<Vec<String>> {
-        let mut values = Vec::new();
+        // A condition can use one value thousands of times, so only distinct keys are copied.
+        let mut keys = BTreeSet::new();
+        let mut add = |values: Vec<_>| {
+            for value in values {
+                let key = AttributeValue::as_scalar(value);
+                keys.insert(key.filter(|key| key.size() <= PARTITION_KEY_MAX_BYTES)?);
+            }
+            Some(())
+        };
         match &self.source {
             AccessSource::Actions(actions) => {
                 for action in actions {
-                    values.extend(match action.item_with_key() {
+                    add(match action.item_with_key() {
                         Some(item) => vec![item.get(partition_key)?],
                         None => partition_values(action.condition.as_ref()?, partition_key)?,
-                    });
+                    })?;
                 }
             }
             AccessSource::Search(search) => {
-                values = partition_values(search.key_condition()?, partition_key)?;
+                add(partition_values(search.key_condition()?, partition_key)?)?;
             }
         }
-        values.into_iter().map(key_text).collect()
+        Some(keys.into_iter().map(key_text).collect())
     }
 }
 
-fn key_text(value: &AttributeValue) -> Option<String> {
-    Some(match value.as_scalar()? {
+fn key_text(key: &Scalar) -> String {
+    match key {
         Scalar::String(text) => text.to_string(),
         Scalar::Number(number) => number.as_str().to_owned(),
         Scalar::Binary(bytes) => BASE64_STANDARD.encode(bytes),
-    })
+    }
 }
 
 #[cfg(test)]
@@ -375,6 +385,8 @@ mod tests {
             ("x = 1 AND (\"id\" = 'a' AND y BETWEEN 1 AND 2)", "[a]"),
             ("id IN ['a', 'b''c'] OR 7 = id", "[a b'c 7]"),
             ("id = 'alice' AND 'bob' = id", "[alice bob]"),
+            ("id IN ['a', 'a'] AND id = 'a' AND id = 'a'", "[a]"),
+            (&format!("id = '{}'", "a".repeat(2_049)), "[?]"),
             ("id = 'alice' OR x = 1", "[?]"),
             ("NOT id = 'alice'", "[?]"),
             ("id.x = 'alice'", "[?]"),
