@@ -48,6 +48,10 @@ use clap::Parser as _;
 
 use crate::cli::{Cli, Command};
 
+/// The stack of each thread. Requests are parsed recursively, below the frames of their handlers,
+/// and the deepest valid expression of DynamoDB needs up to half of this. Only used pages take memory.
+const STACK_BYTES: usize = 8 << 20;
+
 fn main() -> ExitCode {
     let command = match Cli::parse().command {
         // These two commands run before any thread is started, because they enter Linux namespaces,
@@ -64,7 +68,8 @@ fn main() -> ExitCode {
         return fail(&anyhow::Error::new(error).context("restarting with malloc's settings"));
     }
     keep_freed_memory();
-    let runtime = match tokio::runtime::Runtime::new() {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    let runtime = match builder.enable_all().thread_stack_size(STACK_BYTES).build() {
         Ok(runtime) => runtime,
         Err(error) => {
             return fail(&anyhow::Error::new(error).context("starting the async runtime"));

@@ -280,9 +280,17 @@ fn statements_are_actions_on_the_item_that_their_condition_names() {
     }
 }
 
-/// The test's thread has a stack of 2 MB, as those of a server have.
 #[test]
-fn the_deepest_expressions_fit_a_small_stack() {
+fn the_deepest_expressions_fit_half_of_a_servers_stack() {
+    let thread = std::thread::Builder::new().stack_size(4 << 20);
+    thread
+        .spawn(run_deepest_expressions)
+        .unwrap()
+        .join()
+        .unwrap();
+}
+
+fn run_deepest_expressions() {
     let nested =
         |open: &str, count: usize, inner: &str| open.repeat(count) + inner + &")".repeat(count);
     assert!(holds(&nested("n<l or(", 149, "t = :t")).unwrap());
@@ -297,6 +305,14 @@ fn the_deepest_expressions_fit_a_small_stack() {
         "a.".repeat(2_000),
     ] {
         assert_invalid(holds(&text), "too many", &text);
+    }
+    for open in ["size(", "n IN(", "NOT(", "n BETWEEN (", "contains(l,"] {
+        for count in [150, 280, 300, 400] {
+            let text = nested(open, count, "s");
+            assert!(holds(&format!("{text} = :s")).is_err(), "{text}");
+            let input = json!({ "Statement": format!("DELETE FROM tab WHERE {text} = 1") });
+            assert!(run("ExecuteStatement", input, &item()).is_err(), "{text}");
+        }
     }
     for text in [
         nested("(", 4_000, "1"),

@@ -520,6 +520,11 @@ def test_no_expression_ends_the_process_that_parses_it(cluster):
     # These are the deepest that the parser accepts, and it runs on the stack of any thread.
     deepest = "if_not_exists(a," * 220 + ":v" + ")" * 220
     db.update_item(Key=ALICE, UpdateExpression=f"SET b = {deepest}", **scan)
+    for depth in (140, 280, 299, 600):
+        sizes = "size(" * depth + "id" + ")" * depth
+        assert refused(db.scan, FilterExpression=f"{sizes} = :v", **scan).code == "ValidationException"
+        statement = f"SELECT * FROM limits WHERE {sizes} = 1"
+        assert refused(db.execute_statement, Statement=statement).code == "ValidationException"
     assert db.scan(FilterExpression="NOT(" * 299 + "id = :v" + ")" * 299, **scan)["ScannedCount"] > 0
     assert cluster.storage_pid() == pid
 
