@@ -123,7 +123,8 @@ impl S3Frontend {
 fn has_document(method: &Method, uri: &Uri) -> bool {
     let key = uri.path().splitn(3, '/').nth(2);
     let is_of_bucket = key.is_none_or(str::is_empty);
-    let mut names = uri.query().unwrap_or_default().split(['&', '=']);
+    let parameters = uri.query().unwrap_or_default().split('&');
+    let mut names = parameters.filter_map(|parameter| parameter.split('=').next());
     let is_setting = names.any(|name| ["acl", "legal-hold", "retention"].contains(&name));
     *method == Method::POST || (*method == Method::PUT && (is_of_bucket || is_setting))
 }
