@@ -5,23 +5,23 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context as Polled, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::other_service::UnmodeledService;
 use hearth_aws_protocol::protocol::set_request_id;
-use hearth_aws_protocol::sigv4::{CONTENT_SHA256, ChunkDecoder, StreamedBody, UNSIGNED_PAYLOAD};
+use hearth_aws_protocol::sigv4::{CONTENT_SHA256, StreamedBody, UNSIGNED_PAYLOAD};
 use hearth_core::hosts::{Host, ResourceKind};
 use hearth_core::names::host_name;
 use hearth_kit::{BodyLimit, Context, RequestInfo};
 use http::header::{
-    ACCESS_CONTROL_REQUEST_METHOD, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, EXPECT,
-    HeaderName, HeaderValue, TRANSFER_ENCODING,
+    ACCESS_CONTROL_REQUEST_METHOD, CONNECTION, CONTENT_LENGTH, EXPECT, HeaderName, HeaderValue,
 };
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
-use http_body_util::Either;
+use http_body_util::{BodyExt as _, Either};
 use hyper::body::{Body as _, Frame, Incoming};
 
 use super::audit::AuditRecord;
@@ -34,7 +34,7 @@ use super::{body, hosts, origin, services};
 use crate::app::App;
 use crate::buckets::{self, AuthorizedS3Target};
 use crate::proxy::bucket_tags::{ControlRequest, is_control_request};
-use crate::proxy::trailer::TrailerVerifier;
+use crate::proxy::chunked::{ChunkedUpload, incomplete_body};
 use crate::proxy::website::PageRequest;
 use crate::proxy::{json, s3};
 use crate::{platform, proxy};
@@ -43,11 +43,8 @@ use crate::{platform, proxy};
 const JSON_MAX_BYTES: usize = 17 << 20;
 /// The largest body of a request to S3 Control, which has at most 50 tags.
 const CONTROL_MAX_BYTES: usize = 256 << 10;
-/// The header with the length of a chunked body after its chunk framing is removed.
-const DECODED_LENGTH: HeaderName = HeaderName::from_static("x-amz-decoded-content-length");
-/// The header that names the checksum trailers after the last chunk. The gateway verifies them,
-/// and does not forward them.
-const TRAILER: HeaderName = HeaderName::from_static("x-amz-trailer");
+/// The time for the last chunk and the trailer of an empty object.
+const EMPTY_UPLOAD_TIMEOUT: Duration = Duration::from_secs(20);
 /// The header with the region of a bucket.
 const BUCKET_REGION: HeaderName = HeaderName::from_static("x-amz-bucket-region");
 
@@ -328,34 +325,37 @@ async fn forward_s3_request(
             return Err(reject(error, !is_read));
         }
     };
-    let (chunks, trailer) = match streamed {
-        StreamedBody::Plain(declared) => {
-            declare_digest(&mut parts, &declared);
-            (None, None)
-        }
-        StreamedBody::Chunked(chunks) => {
-            let trailer = unframe(&mut parts).map_err(|error| reject(error, true))?;
-            (Some(chunks), trailer)
-        }
-    };
+    let chunks = start_upload(streamed, &mut parts).map_err(|error| reject(error, true))?;
+    let length = parts.headers.get(CONTENT_LENGTH);
+    let is_empty_upload = chunks.is_some() && length.is_some_and(|length| length == "0");
     let outcome = Arc::new(BodyOutcome::default());
     let has_body = !body.is_end_stream();
     let passed = ForwardedBody {
         body,
         chunks,
         rest: Bytes::new(),
-        trailer,
         outcome: Arc::clone(&outcome),
         is_authorized: authorized
             .as_ref()
             .filter(|_| has_body)
             .map(|(_, target)| target.validity(Arc::<App>::clone(app))),
     };
-    let request = Request::from_parts(parts, Body::wrap(passed));
-    let reply = match authorized {
-        Some((cx, address)) => Box::pin(buckets::send(&**app, &cx, &address, request)).await,
-        None => proxy::forward(&**app, Service::S3, request).await,
+    let reply = async {
+        let mut passed = passed;
+        // A server stores an empty object without reading the body, so its checks come first.
+        if is_empty_upload {
+            let end = tokio::time::timeout(EMPTY_UPLOAD_TIMEOUT, passed.frame()).await;
+            if !matches!(end, Ok(None)) {
+                return Err(incomplete_body());
+            }
+        }
+        let request = Request::from_parts(parts, Body::wrap(passed));
+        match authorized {
+            Some((cx, address)) => Box::pin(buckets::send(&**app, &cx, &address, request)).await,
+            None => proxy::forward(&**app, Service::S3, request).await,
+        }
     };
+    let reply = reply.await;
     // The server only knows that the body was cut off.
     let reply = outcome.error.lock().take().map_or(reply, Err);
     reply.map_err(|error| reject(error, !outcome.is_read.load(Ordering::Relaxed)))
@@ -427,49 +427,26 @@ async fn prepare(
     Ok((streamed, Some((cx, address))))
 }
 
-/// Sets the `x-amz-content-sha256` header to the digest of the body.
-fn declare_digest(parts: &mut Parts, digest: &str) {
-    // Harmless: callers pass a hex digest or a constant.
-    if let Ok(value) = HeaderValue::from_str(digest) {
-        parts.headers.insert(CONTENT_SHA256, value);
+/// Rewrites the head for the body that the server gets. Returns the decoder of a chunked body.
+fn start_upload(body: StreamedBody, parts: &mut Parts) -> Result<Option<ChunkedUpload>, ApiError> {
+    let (digest, chunks) = match body {
+        StreamedBody::Plain(digest) => (digest, None),
+        StreamedBody::Chunked(chunks) => (UNSIGNED_PAYLOAD.to_owned(), Some(chunks)),
+    };
+    // Harmless: it is a hex digest, a constant, or the value of a header.
+    if let Ok(digest) = HeaderValue::from_str(&digest) {
+        parts.headers.insert(CONTENT_SHA256, digest);
     }
-}
-
-/// Rewrites the head of a request whose chunked encoding is being removed. Returns the verifier of
-/// its trailer, if it has one.
-fn unframe(parts: &mut Parts) -> Result<Option<TrailerVerifier>, ApiError> {
-    declare_digest(parts, UNSIGNED_PAYLOAD);
-    let headers = &mut parts.headers;
-    let trailer = headers.remove(TRAILER);
-    headers.remove(TRANSFER_ENCODING);
-    headers.remove(CONTENT_LENGTH);
-    if let Some(length) = headers.remove(DECODED_LENGTH) {
-        headers.insert(CONTENT_LENGTH, length);
-    }
-    let encoding = headers.remove(CONTENT_ENCODING);
-    let encoding = encoding.as_ref().and_then(|value| value.to_str().ok());
-    let others: Vec<&str> = encoding
-        .into_iter()
-        .flat_map(|value| value.split(','))
-        .map(str::trim)
-        .filter(|one| !one.is_empty() && *one != "aws-chunked")
-        .collect();
-    // Harmless: the parts come from a valid header.
-    if let Ok(value) = HeaderValue::from_str(&others.join(","))
-        && !others.is_empty()
-    {
-        headers.insert(CONTENT_ENCODING, value);
-    }
-    trailer.as_ref().map(TrailerVerifier::new).transpose()
+    let start = |chunks| ChunkedUpload::start(chunks, &mut parts.headers);
+    chunks.map(start).transpose()
 }
 
 /// A body being forwarded from the client to the storage or an external server.
 struct ForwardedBody {
     body: Incoming,
-    chunks: Option<Box<ChunkDecoder>>,
+    chunks: Option<ChunkedUpload>,
     /// Bytes of the last frame that are not read yet.
     rest: Bytes,
-    trailer: Option<TrailerVerifier>,
     outcome: Arc<BodyOutcome>,
     is_authorized: Option<buckets::ValidityFn>,
 }
@@ -477,30 +454,8 @@ struct ForwardedBody {
 #[derive(Default)]
 struct BodyOutcome {
     is_read: AtomicBool,
-    /// The response to a body with a wrong framing, signature or checksum.
+    /// The response to a body with a wrong framing, signature, length or checksum.
     error: parking_lot::Mutex<Option<ApiError>>,
-}
-
-impl ForwardedBody {
-    /// Returns the next piece of content that may be forwarded, unless more input is needed.
-    fn decode(&mut self) -> Result<Option<Bytes>, ApiError> {
-        let Some(chunks) = &mut self.chunks else {
-            return Ok(None);
-        };
-        while let Some(piece) = chunks.next(&mut self.rest)? {
-            let ready = match &mut self.trailer {
-                Some(trailer) => trailer.add(piece),
-                None => Some(piece),
-            };
-            if ready.is_some() {
-                return Ok(ready);
-            }
-        }
-        match self.trailer.take_if(|_| chunks.is_complete()) {
-            Some(trailer) => trailer.finish(chunks.checksum_trailer()),
-            None => Ok(None),
-        }
-    }
 }
 
 /// The reason why a body ends early. The external server must not store a partial object.
@@ -526,7 +481,8 @@ impl hyper::body::Body for ForwardedBody {
     ) -> Poll<Option<Result<Frame<Bytes>, ForwardError>>> {
         let this = &mut *self;
         loop {
-            match this.decode() {
+            let chunks = this.chunks.as_mut();
+            match chunks.map_or(Ok(None), |chunks| chunks.next(&mut this.rest)) {
                 Ok(Some(content)) => return Poll::Ready(Some(Ok(Frame::data(content)))),
                 Ok(None) => {}
                 Err(error) => {
@@ -540,11 +496,14 @@ impl hyper::body::Body for ForwardedBody {
             }
             let Some(frame) = frame.transpose().map_err(ForwardError::Client)? else {
                 this.outcome.is_read.store(true, Ordering::Relaxed);
-                let is_cut = this
-                    .chunks
-                    .as_ref()
-                    .is_some_and(|chunks| !chunks.is_complete());
-                return Poll::Ready(is_cut.then_some(Err(ForwardError::Cut)));
+                if this.chunks.as_ref().is_none_or(ChunkedUpload::is_verified) {
+                    return Poll::Ready(None);
+                }
+                this.outcome
+                    .error
+                    .lock()
+                    .get_or_insert_with(incomplete_body);
+                return Poll::Ready(Some(Err(ForwardError::Cut)));
             };
             // Harmless: the other frames are HTTP trailers, which are not part of the object.
             let Ok(data) = frame.into_data() else {

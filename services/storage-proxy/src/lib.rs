@@ -13,7 +13,7 @@
 //! - `bucket_tags` has the tags of new buckets, and the tag operations of S3 Control.
 //! - `resource_policy` has the policies of tables and streams, and `recovery` the placeholder of
 //!   point-in-time recovery.
-//! - `trailer` verifies the checksum that follows an object's content.
+//! - `chunked` decodes and verifies uploads in S3's chunked encoding.
 //! - `tokens` binds shard iterators to their streams.
 //! - `lookup` reads tags and key schemas for condition keys.
 //! - `public_access` enforces the bucket settings that block public policies.
@@ -26,6 +26,7 @@
 pub mod bucket_owners;
 pub mod bucket_tags;
 pub mod buckets;
+pub mod chunked;
 mod document;
 mod dynamodb;
 mod external;
@@ -49,7 +50,6 @@ mod s3_access;
 mod s3_actions;
 mod sqs;
 mod tokens;
-pub mod trailer;
 pub mod website;
 mod work;
 

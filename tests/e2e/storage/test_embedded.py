@@ -3,9 +3,11 @@ of them."""
 
 import base64
 import contextlib
+import functools
 import hashlib
 import http.client
 import json
+import re
 import select
 import socket
 import urllib.error
@@ -16,6 +18,9 @@ import zlib
 import boto3
 import botocore.config
 import pytest
+from botocore.auth import SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
 from support.harness import Cluster, until
@@ -268,6 +273,47 @@ def test_a_checksum_after_the_body_is_verified(cluster, name):
     for algorithm in ("CRC32", "SHA1", "SHA256"):
         assert code(s3.put_object, **place, Body=b"next", ChecksumAlgorithm=algorithm) == ("BadDigest", 400)
     assert cluster.client(service="s3").get_object(**place)["Body"].read() == b"text"
+
+
+def put_signed_chunks(cluster, path, chunks, length, forged=None):
+    """Uploads as the SDK for Java does without TLS, with a wrong signature for the chunk `forged`. Returns the response."""
+    info = cluster.info
+    headers = {"Content-Encoding": "aws-chunked", "x-amz-content-sha256": "STREAMING-AWS4-HMAC-SHA256-PAYLOAD"}
+    if length is not None:
+        headers["x-amz-decoded-content-length"] = str(length)
+    s3 = cluster.client(service="s3")
+    request = AWSRequest("PUT", s3.meta.endpoint_url + path, headers)
+    signer = SigV4Auth(Credentials(info["access_key_id"], info["secret_access_key"]), "s3", s3.meta.region_name)
+    signer.add_auth(request)
+
+    body, signature = b"", request.headers["Authorization"].rpartition("=")[2]
+    for index, chunk in enumerate([*chunks, b""]):
+        digests = [hashlib.sha256(data).hexdigest() for data in (b"", chunk + b"x" * (index == forged))]
+        scope = [request.context["timestamp"], signer.credential_scope(request)]
+        signature = signer.signature("\n".join(["AWS4-HMAC-SHA256-PAYLOAD", *scope, signature, *digests]), request)
+        body += f"{len(chunk):x};chunk-signature={signature}\r\n".encode() + chunk + b"\r\n"
+    with contextlib.closing(http.client.HTTPConnection(urllib.parse.urlsplit(request.url).netloc)) as connection:
+        connection.request("PUT", path, body, dict(request.headers))
+        response = connection.getresponse()
+        return response.status, "".join(re.findall("<Code>(.*)</Code>", response.read().decode()))
+
+
+@pytest.mark.parametrize("gateways", [1, 2], ids=["in the gateway", "in its own process"])
+def test_a_chunked_upload_is_stored_only_after_all_checks(tmp_path, gateways):
+    with Cluster(tmp_path, gateways=gateways) as cluster:
+        s3, put = cluster.client(service="s3"), functools.partial(put_signed_chunks, cluster, "/chunks/k")
+        s3.create_bucket(Bucket="chunks")
+        for chunks in ([], [b"ab", b"cd"]):
+            assert put(chunks, 2 * len(chunks)) == (200, "")
+            assert s3.get_object(Bucket="chunks", Key="k")["Body"].read() == b"".join(chunks)
+
+        for forged in range(3):
+            assert put([b"12", b"34"], 4, forged) == (403, "SignatureDoesNotMatch")
+        assert put([], 0, forged=0) == (403, "SignatureDoesNotMatch")
+        for length in (0, 2, 3, 5):
+            assert put([b"12", b"34"], length) == (400, "IncompleteBody")
+        assert put([b"12", b"34"], None) == (411, "MissingContentLength")
+        assert s3.get_object(Bucket="chunks", Key="k")["Body"].read() == b"abcd"
 
 
 def test_a_checksum_that_cannot_be_verified_is_rejected(s3, name):
