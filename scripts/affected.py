@@ -26,6 +26,7 @@ SERVICE_TESTS = {
     "ecr": ["lambda/test_images.py"],
     "firehose": ["events/test_targets.py"],
     "hearth": ["lambda/test_invocation_records.py"],
+    "kinesis": ["storage", "accounts", "iam/test_permission_sweep.py", "lambda/test_sources.py"],
     "kms": ["cluster/test_environments.py", "secretsmanager", "storage/test_storage_access.py"],
     "organizations": ["accounts"],
     "pipes": ["events"],

@@ -55,12 +55,27 @@ pub fn input_shape(operation: &str) -> Option<&'static Shape> {
 /// The body is not JSON of the input's shape, violates a constraint of the model, or has an invalid
 /// attribute value.
 pub fn decode<I: Input>(body: &[u8]) -> Result<I> {
+    check::<I>(&mut serde_json::Deserializer::from_slice(body))?;
+    serde_json::from_slice(body).map_err(|error| rejection(&error))
+}
+
+/// Like [`decode`], for a request that is parsed already.
+///
+/// # Errors
+/// The members are not of the input's shape, or violate a constraint of the model.
+pub fn decode_members<I: Input>(members: &Map<String, Value>) -> Result<I> {
+    check::<I>(members)?;
+    decode_unmodeled(members)
+}
+
+/// Checks the types and the constraints of an input.
+fn check<'de, I: Input>(input: impl Deserializer<'de, Error = serde_json::Error>) -> Result<()> {
     let shape = MODEL.shape(I::SHAPE).expect("inputs come from the model");
     let outliner = Outliner {
         shape,
         units: &Allowance::new(OUTLINE_UNITS),
     };
-    let outline = outliner.deserialize(&mut serde_json::Deserializer::from_slice(body));
+    let outline = outliner.deserialize(input);
     let Value::Object(members) = outline.map_err(|error| rejection(&error))? else {
         let message = "The body must be a JSON object.";
         return Err(RequestError::Serialization(message.to_owned()));
@@ -73,18 +88,16 @@ pub fn decode<I: Input>(body: &[u8]) -> Result<I> {
     {
         tables::check_table_name(name)?;
     }
-    reject_violations(&violations(shape, &members, None))
-        .map_err(|error| invalid(error.message()))?;
-    serde_json::from_slice(body).map_err(|error| rejection(&error))
+    reject_violations(&violations(shape, &members, None)).map_err(|error| invalid(error.message()))
 }
 
 /// Decodes the input of an operation of DynamoDB Streams, whose model this crate does not have. The
 /// type must have only strings and numbers.
 ///
 /// # Errors
-/// The body is not JSON of this type.
-pub fn decode_unmodeled<I: DeserializeOwned>(body: &[u8]) -> Result<I> {
-    serde_json::from_slice(body).map_err(|error| rejection(&error))
+/// The members are not of this type.
+pub fn decode_unmodeled<I: DeserializeOwned>(members: &Map<String, Value>) -> Result<I> {
+    I::deserialize(members).map_err(|error| rejection(&error))
 }
 
 /// Converts a deserialization error. These have only a text, so a test provokes each that is matched.

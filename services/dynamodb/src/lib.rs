@@ -35,7 +35,7 @@ mod value;
 pub use self::access::TableAccess;
 pub use self::action::{ItemAction, ItemChange};
 pub use self::capacity::index_write_units;
-pub use self::decode::{decode, decode_unmodeled, decoded_size, input_shape};
+pub use self::decode::{decode, decode_members, decode_unmodeled, decoded_size, input_shape};
 pub use self::error::RequestError;
 pub use self::execution::{Execution, ReadUnits, Step};
 pub use self::number::Number;

@@ -9,13 +9,17 @@ use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::shape::{Shape, ShapeKind};
 use serde::de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserializer, Serialize, Serializer};
-use serde_json::Number;
+use serde_json::{Map, Number, Value};
 
 /// The maximum number of JSON values in a request body. A DynamoDB attribute counts as two values.
 /// The nesting depth needs no limit here, because serde_json limits it to 128.
 const VALUES_MAX: usize = 1 << 18;
 /// The maximum memory for one value without its text.
 const VALUE_BYTES: usize = 96;
+
+/// The maximum number of values that become a `serde_json::Value`. The largest valid request that is
+/// not on items has 2,000, in 500 records for Kinesis.
+const CONVERTED_VALUES_MAX: usize = 1 << 12;
 
 /// A JSON value.
 #[derive(Debug, PartialEq)]
@@ -139,6 +143,39 @@ impl Json {
                 *all = known.collect();
             }
             _ => {}
+        }
+    }
+
+    /// Returns the members of an object, without copying their text.
+    pub(super) fn into_members(self) -> Result<Map<String, Value>, ApiError> {
+        if self.count_values() > CONVERTED_VALUES_MAX {
+            return Err(ApiError::serialization("The request has too many values."));
+        }
+        match self.into_value() {
+            Value::Object(members) => Ok(members),
+            _ => Err(ApiError::serialization("The body must be a JSON object.")),
+        }
+    }
+
+    fn count_values(&self) -> usize {
+        let members = self.members().iter().map(|(_, value)| value);
+        let parts = members.chain(self.elements());
+        1 + parts.map(Self::count_values).sum::<usize>()
+    }
+
+    fn into_value(self) -> Value {
+        match self {
+            Self::Null => Value::Null,
+            Self::Bool(value) => value.into(),
+            Self::Number(number) => number.into(),
+            Self::Text(text) => text.into_string().into(),
+            Self::List(elements) => elements.into_iter().map(Self::into_value).collect(),
+            Self::Object(members) => {
+                let members = members.into_iter();
+                members
+                    .map(|(name, value)| (name, value.into_value()))
+                    .collect()
+            }
         }
     }
 

@@ -1,5 +1,6 @@
-//! Requests to DynamoDB, Kinesis and SQS. A request is parsed and authorized. The server gets a new
-//! request that is built from the parsed one. `items` has DynamoDB's operations on items.
+//! Requests to DynamoDB, Kinesis and SQS. A request is parsed and authorized. The storage in this
+//! process gets the parsed members, and a server gets a new request that is built from them. `items`
+//! has DynamoDB's operations on items.
 
 use bytes::Bytes;
 use hearth_aws_client::{Body, Service};
@@ -9,6 +10,7 @@ use hearth_aws_protocol::{ApiError, cbor, codes};
 use hearth_dynamodb::DataRequest;
 use hearth_kit::{ArnScope, Context};
 use hearth_node::blocking;
+use hearth_storage::ParsedInput;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
@@ -173,7 +175,10 @@ pub(super) async fn forward(
     size: usize,
 ) -> Result<Response<Body>, ApiError> {
     let service = call.service;
-    let mut request = offload_if_large(size, move || call.request(&sent)).await?;
+    let mut request = match namespace.app.local_storage(service) {
+        Some(_) => call.into_local_request(&sent, size)?,
+        None => offload_if_large(size, move || call.request(&sent)).await?,
+    };
     let account = super::quotas::ResourceOwner(namespace.cx.account().clone());
     request.extensions_mut().insert(account);
     super::forward(namespace.app, service, request).await
@@ -266,9 +271,12 @@ impl JsonCall {
                 ..Self::new(service, operation, parse_body(encoding, body)?)
             }
         };
-        if service == Service::DynamoDb
-            && let Some(shape) = hearth_dynamodb::input_shape(&call.operation)
-        {
+        let shape = match service {
+            Service::DynamoDb => hearth_dynamodb::input_shape(&call.operation),
+            Service::Kinesis => hearth_kinesis::input_shape(&call.operation),
+            _ => None,
+        };
+        if let Some(shape) = shape {
             call.input.drop_unknown(shape);
         }
         if !call.operation.chars().all(|c| c.is_ascii_alphanumeric()) {
@@ -352,26 +360,50 @@ impl JsonCall {
     /// Builds the request for the server.
     pub(super) fn request(&self, sent: &HeaderMap) -> Result<Request<Body>, ApiError> {
         let failed = |error: serde_json::Error| ApiError::internal_failure(error.to_string());
-        let (content_type, body) = match self.encoding {
-            Encoding::Json => (
-                protocol(self.service).map_or("", |(content_type, _)| content_type),
-                serde_json::to_vec(&self.input).map_err(failed)?,
-            ),
+        let body = match self.encoding {
+            Encoding::Json => serde_json::to_vec(&self.input).map_err(failed)?,
             Encoding::Cbor => {
                 let input = serde_json::to_value(&self.input).map_err(failed)?;
-                (cbor::CONTENT_TYPE, cbor::write(&input, "Data"))
+                cbor::write(&input, "Data")
             }
             Encoding::Form => {
                 let pairs = self.input.members().iter().map(|(name, value)| {
                     let value = value.as_str().unwrap_or_default();
                     format!("{}={}", encoded(name), encoded(value))
                 });
-                (FORM, pairs.collect::<Vec<_>>().join("&").into_bytes())
+                pairs.collect::<Vec<_>>().join("&").into_bytes()
             }
         };
-        let mut request = Request::post("/")
-            .header(CONTENT_TYPE, content_type)
+        let head = self
+            .head(sent)
             .header(CONTENT_SHA256, hex::encode(digest(&body)));
+        let request = head.body(Body::from(body));
+        request.map_err(|error| ApiError::internal_failure(error.to_string()))
+    }
+
+    /// Builds the request for the storage in this process. The client's body had `body_bytes`.
+    fn into_local_request(
+        self,
+        sent: &HeaderMap,
+        body_bytes: usize,
+    ) -> Result<Request<Body>, ApiError> {
+        let head = self.head(sent);
+        let members = self.input.into_members()?;
+        let head = head.extension(ParsedInput {
+            members,
+            body_bytes,
+        });
+        let request = head.body(Body::from(""));
+        request.map_err(|error| ApiError::internal_failure(error.to_string()))
+    }
+
+    fn head(&self, sent: &HeaderMap) -> http::request::Builder {
+        let content_type = match self.encoding {
+            Encoding::Json => protocol(self.service).map_or("", |(content_type, _)| content_type),
+            Encoding::Cbor => cbor::CONTENT_TYPE,
+            Encoding::Form => FORM,
+        };
+        let mut request = Request::post("/").header(CONTENT_TYPE, content_type);
         if self.encoding != Encoding::Form {
             request = request.header(TARGET, format!("{}.{}", self.prefix, self.operation));
         }
@@ -380,8 +412,7 @@ impl JsonCall {
                 request = request.header(name, value);
             }
         }
-        let request = request.body(Body::from(body));
-        request.map_err(|error| ApiError::internal_failure(error.to_string()))
+        request
     }
 }
 

@@ -23,16 +23,17 @@ use bytes::Bytes;
 use hearth_core::account::storage_prefix;
 use hearth_core::ids::AccountId;
 use hearth_dynamodb::tables::ArnScope;
-use hearth_dynamodb::{DataRequest, RequestError, TableSchema, decode, decode_unmodeled};
+use hearth_dynamodb::{DataRequest, RequestError, TableSchema, decode_members, decode_unmodeled};
 use hearth_node::slots::Slots;
 use hearth_node::{NodeEnv, blocking};
 use http::StatusCode;
+use serde_json::{Map, Value};
 use tokio::sync::Notify;
 use tracing::error;
 
 pub(crate) use self::catalog::TABLES;
 use self::catalog::Table;
-use crate::json::{Backend, JsonResponse, Owner, RequestFailure, store_failure};
+use crate::json::{Backend, JsonInput, JsonResponse, Owner, RequestFailure, store_failure};
 use crate::space::MANAGEMENT;
 use crate::store::{Store, StoreError, Transaction, internal};
 
@@ -165,33 +166,54 @@ fn handler<I: Send + 'static>(
 
 impl Operation {
     /// Decodes a request. Returns `None` if there is no such operation.
-    fn parse(name: &str, body: &[u8]) -> Result<Option<Self>> {
+    fn parse(name: &str, input: JsonInput) -> Result<Option<Self>> {
+        if let JsonInput::Text(body) = &input
+            && DataRequest::OPERATIONS.contains(&name)
+        {
+            return Self::parse_on_items(name, body);
+        }
+        let members = &input.into_members().map_err(RequestError::Serialization)?;
         Ok(Some(match name {
-            "CreateTable" => Self::Change(handler(decode(body)?, tables::create)),
-            "DeleteTable" => Self::Change(handler(decode(body)?, tables::delete)),
-            "TagResource" => Self::Write(handler(decode(body)?, tables::tag)),
-            "UntagResource" => Self::Write(handler(decode(body)?, tables::untag)),
-            "UpdateTable" => Self::Change(handler(decode(body)?, tables::update)),
-            "UpdateTimeToLive" => Self::Change(handler(decode(body)?, tables::update_time_to_live)),
-            "DescribeContributorInsights" => {
-                Self::Read(handler(decode(body)?, tables::contributor_insights))
+            "CreateTable" => Self::Change(handler(decode_members(members)?, tables::create)),
+            "DeleteTable" => Self::Change(handler(decode_members(members)?, tables::delete)),
+            "TagResource" => Self::Write(handler(decode_members(members)?, tables::tag)),
+            "UntagResource" => Self::Write(handler(decode_members(members)?, tables::untag)),
+            "UpdateTable" => Self::Change(handler(decode_members(members)?, tables::update)),
+            "UpdateTimeToLive" => Self::Change(handler(
+                decode_members(members)?,
+                tables::update_time_to_live,
+            )),
+            "DescribeContributorInsights" => Self::Read(handler(
+                decode_members(members)?,
+                tables::contributor_insights,
+            )),
+            "DescribeKinesisStreamingDestination" => Self::Read(handler(
+                decode_members(members)?,
+                tables::kinesis_destinations,
+            )),
+            "DescribeTable" => Self::Read(handler(decode_members(members)?, tables::describe)),
+            "DescribeTimeToLive" => {
+                Self::Read(handler(decode_members(members)?, tables::time_to_live))
             }
-            "DescribeKinesisStreamingDestination" => {
-                Self::Read(handler(decode(body)?, tables::kinesis_destinations))
+            "ListTables" => Self::Read(handler(decode_members(members)?, tables::list)),
+            "ListTagsOfResource" => {
+                Self::Read(handler(decode_members(members)?, tables::list_tags))
             }
-            "DescribeTable" => Self::Read(handler(decode(body)?, tables::describe)),
-            "DescribeTimeToLive" => Self::Read(handler(decode(body)?, tables::time_to_live)),
-            "ListTables" => Self::Read(handler(decode(body)?, tables::list)),
-            "ListTagsOfResource" => Self::Read(handler(decode(body)?, tables::list_tags)),
-            "DescribeStream" => Self::Read(handler(decode_unmodeled(body)?, streams::describe)),
-            "GetShardIterator" => Self::Read(handler(decode_unmodeled(body)?, streams::iterator)),
-            "ListStreams" => Self::Read(handler(decode_unmodeled(body)?, streams::list)),
-            "GetRecords" => Self::GetRecords(decode_unmodeled(body)?),
-            _ => match DataRequest::parse(name, body)? {
-                Some(request) => Self::on_items(request, body)?,
-                None => return Ok(None),
-            },
+            "DescribeStream" => Self::Read(handler(decode_unmodeled(members)?, streams::describe)),
+            "GetShardIterator" => {
+                Self::Read(handler(decode_unmodeled(members)?, streams::iterator))
+            }
+            "ListStreams" => Self::Read(handler(decode_unmodeled(members)?, streams::list)),
+            "GetRecords" => Self::GetRecords(decode_unmodeled(members)?),
+            _ => return Ok(None),
         }))
+    }
+
+    fn parse_on_items(name: &str, body: &[u8]) -> Result<Option<Self>> {
+        let request = DataRequest::parse(name, body)?;
+        request
+            .map(|request| Self::on_items(request, body))
+            .transpose()
     }
 
     /// `body` is the text from which `request` was decoded.
@@ -260,24 +282,24 @@ impl Tables {
             self.store.space().set_quota(account, owner.quota);
         }
         let request = self.request_in_account(account);
-        let build = move |body: &[u8]| Operation::on_items(input, body).map(Some);
-        self.execute(request, body, build).await
+        let size = body.len();
+        let build = move || Operation::on_items(input, &body).map(Some);
+        self.execute(request, size, build).await
     }
 
-    /// Executes the operation that `build` returns for a body.
+    /// Executes the operation that `build` returns for a body of `size` bytes.
     async fn execute(
         &self,
         request: Request,
-        body: Bytes,
-        build: impl FnOnce(&[u8]) -> Result<Option<Operation>> + Send + 'static,
+        size: usize,
+        build: impl FnOnce() -> Result<Option<Operation>> + Send + 'static,
     ) -> JsonResponse {
         let executed = async {
-            let (_slot, operation) = if body.len() <= SMALL_REQUEST_MAX_BYTES {
-                (None, build(&body)?)
+            let (_slot, operation) = if size <= SMALL_REQUEST_MAX_BYTES {
+                (None, build()?)
             } else {
                 let slot = self.large_requests.acquire(request.owner.account()).await;
-                let built = blocking::run(move || build(&body));
-                (Some(slot), built.await.map_err(internal)??)
+                (Some(slot), blocking::run(build).await.map_err(internal)??)
             };
             Ok(match operation {
                 Some(operation) => (StatusCode::OK, self.run(request, operation).await?),
@@ -322,10 +344,15 @@ impl Backend for Tables {
     const CONTENT_TYPE: &'static str = "application/x-amz-json-1.0";
     const HAS_CRC32: bool = true;
 
-    async fn respond(self: Arc<Self>, owner: &Owner, operation: &str, body: Bytes) -> JsonResponse {
-        let name = operation.to_owned();
-        let parse = move |body: &[u8]| Operation::parse(&name, body);
-        self.execute(self.request(owner.clone()), body, parse).await
+    async fn respond(
+        self: Arc<Self>,
+        owner: &Owner,
+        operation: &str,
+        input: JsonInput,
+    ) -> JsonResponse {
+        let (name, size) = (operation.to_owned(), input.size());
+        let parse = move || Operation::parse(&name, input);
+        self.execute(self.request(owner.clone()), size, parse).await
     }
 
     async fn respond_in_account(
@@ -334,19 +361,14 @@ impl Backend for Tables {
         operation: &str,
         body: Bytes,
     ) -> JsonResponse {
-        let name = operation.to_owned();
-        let parse = move |body: &[u8]| {
-            let input = DataRequest::parse(&name, body)?;
-            input
-                .map(|input| Operation::on_items(input, body))
-                .transpose()
-        };
+        let (name, size) = (operation.to_owned(), body.len());
+        let parse = move || Operation::parse_on_items(&name, &body);
         let request = self.request_in_account(owner.account());
-        self.execute(request, body, parse).await
+        self.execute(request, size, parse).await
     }
 
-    fn topic(body: &[u8]) -> Option<String> {
-        streams::topic(body)
+    fn topic(members: &Map<String, Value>) -> Option<String> {
+        streams::topic(members.get("ShardIterator")?.as_str()?)
     }
 
     fn store(&self) -> &Store {

@@ -1,8 +1,9 @@
 //! The frontend of the services with a JSON protocol, DynamoDB and Kinesis. It reads a request,
-//! passes it to the service, and lets stream readers long-poll for records. `form` converts CBOR
-//! documents, and `subscription` produces streamed responses.
+//! passes it to the service, and lets stream readers long-poll for records. `input` has a request's
+//! members, `form` converts CBOR documents, and `subscription` produces streamed responses.
 
 mod form;
+mod input;
 mod subscription;
 
 use std::sync::Arc;
@@ -18,9 +19,12 @@ use http::request::Parts;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Collected, Limited};
 use hyper::body::Body as _;
+use serde_json::{Map, Value};
 use tokio_util::sync::CancellationToken;
 use tracing::error;
 
+pub(crate) use self::input::JsonInput;
+pub use self::input::ParsedInput;
 use crate::services::{StorageBody, buffered};
 use crate::space::{MANAGEMENT, Space};
 use crate::store::{Store, StoreError};
@@ -109,7 +113,7 @@ pub(crate) trait Backend: Send + Sync + 'static {
         self: Arc<Self>,
         owner: &Owner,
         operation: &str,
-        body: Bytes,
+        input: JsonInput,
     ) -> impl Future<Output = JsonResponse> + Send;
 
     /// Like [`Self::respond`], for a request with [`AccountNames`].
@@ -124,7 +128,7 @@ pub(crate) trait Backend: Send + Sync + 'static {
     }
 
     /// Returns the [topic](Store::watch) of the stream that `GetRecords` or `SubscribeToShard` reads.
-    fn topic(body: &[u8]) -> Option<String>;
+    fn topic(members: &Map<String, Value>) -> Option<String>;
 
     fn store(&self) -> &Store;
 
@@ -141,12 +145,13 @@ pub(crate) struct JsonFrontend<B> {
     large_bodies: Slots,
 }
 
-/// A request that was read completely. The body is JSON.
+/// A request that was read completely.
+#[derive(Clone)]
 struct JsonRequest {
     owner: Owner,
     names: Option<AccountNames>,
     operation: String,
-    body: Bytes,
+    input: JsonInput,
     /// The longest time that this request waits for a stream record.
     wait: Duration,
 }
@@ -156,6 +161,12 @@ fn read_body(body: StorageBody) -> BoxFuture<'static, Result<Bytes, String>> {
     let collecting = Limited::new(body, BODY_MAX_BYTES).collect();
     let read = collecting.map_ok(Collected::to_bytes);
     Box::pin(read.map_err(|error| error.to_string()))
+}
+
+async fn read_input(body: StorageBody, form: WireFormat) -> Result<JsonInput, String> {
+    let text = form.read(read_body(body).await?).await;
+    let text = text.ok_or("The body is not valid CBOR.")?;
+    Ok(JsonInput::Text(text))
 }
 
 /// Whether a response has no records and more may come.
@@ -184,9 +195,11 @@ impl<B: Backend> JsonFrontend<B> {
     }
 
     pub(crate) async fn call(&self, request: Request<StorageBody>) -> Response<StorageBody> {
-        let (parts, body) = request.into_parts();
+        let (mut parts, body) = request.into_parts();
+        let parsed = parts.extensions.remove::<ParsedInput>();
         let form = WireFormat::of::<B>(&parts.headers);
-        let length = body.size_hint().upper();
+        let length = parsed.as_ref().map(|parsed| parsed.body_bytes as u64);
+        let length = length.or_else(|| body.size_hint().upper());
         let _slot = if length.is_none_or(|length| length > SMALL_BODY_MAX_BYTES) {
             let owner = Space::claimed_owner(&parts.headers);
             Some(self.large_bodies.acquire(owner).await)
@@ -194,16 +207,21 @@ impl<B: Backend> JsonFrontend<B> {
             None
         };
 
-        let (status, text) = match self.read(&parts, body, form).await {
-            Err(problem) => problem,
-            Ok(requested) => {
-                let (status, text) = requested.execute(&self.backend).await;
-                if status.is_success() && requested.operation == subscription::OPERATION {
+        let input = match parsed {
+            Some(parsed) => Ok(JsonInput::Parsed(parsed)),
+            None => read_input(body, form).await,
+        };
+        let (status, text) = match input.map(|input| self.request(&parts, input)) {
+            Err(text) => B::problem(RequestFailure::Unreadable, text),
+            Ok(request) if request.operation == subscription::OPERATION => {
+                let (status, text) = request.clone().execute(&self.backend).await;
+                if status.is_success() {
                     let backend = Arc::clone(&self.backend);
-                    return subscription::begin(backend, form, requested, text).await;
+                    return subscription::begin(backend, form, request, text).await;
                 }
                 (status, text)
             }
+            Ok(request) => request.execute(&self.backend).await,
         };
 
         let (status, body, content_type) = match form.write(text).await {
@@ -221,49 +239,52 @@ impl<B: Backend> JsonFrontend<B> {
         response
     }
 
-    /// Reads a request, or returns its response if it is rejected.
-    async fn read(
-        &self,
-        parts: &Parts,
-        body: StorageBody,
-        form: WireFormat,
-    ) -> Result<JsonRequest, JsonResponse> {
-        let unreadable = |text: String| B::problem(RequestFailure::Unreadable, text);
-        let (body, store) = (
-            read_body(body).await.map_err(unreadable)?,
-            self.backend.store(),
-        );
-        let owner = Owner(store.space().owner(&parts.headers));
+    fn request(&self, parts: &Parts, input: JsonInput) -> JsonRequest {
+        let owner = Owner(self.backend.store().space().owner(&parts.headers));
         let text = |name: &str| parts.headers.get(name)?.to_str().ok();
         let operation = text("x-amz-target").and_then(|target| target.split_once('.'));
         let operation = operation.map_or("", |(_, operation)| operation);
         let wait = text(WAIT).filter(|_| operation == "GetRecords");
         // Harmless: without a valid wait time, the response is immediate.
         let wait = Duration::from_millis(wait.and_then(|wait| wait.parse().ok()).unwrap_or(0));
-        let body = form.read(body).await;
-        Ok(JsonRequest {
+        JsonRequest {
             owner,
             names: parts.extensions.get().copied(),
             operation: operation.to_owned(),
-            body: body.ok_or_else(|| unreadable("The body is not valid CBOR.".to_owned()))?,
+            input,
             wait: wait.min(WAIT_MAX),
-        })
+        }
     }
 }
 
 impl JsonRequest {
     /// Executes the operation. A long-polling request for records is repeated until it finds one or
     /// its wait time is over.
-    async fn execute<B: Backend>(&self, backend: &Arc<B>) -> JsonResponse {
-        if self.names.is_some() {
-            let (backend, body) = (Arc::clone(backend), self.body.clone());
+    async fn execute<B: Backend>(self, backend: &Arc<B>) -> JsonResponse {
+        let (owner, operation) = (&self.owner, &*self.operation);
+        if let (Some(AccountNames), JsonInput::Text(body)) = (self.names, &self.input) {
+            let backend = Arc::clone(backend);
             return backend
-                .respond_in_account(&self.owner, &self.operation, body)
+                .respond_in_account(owner, operation, body.clone())
                 .await;
         }
-        let once = || Arc::clone(backend).respond(&self.owner, &self.operation, self.body.clone());
-        let may_wait = !self.wait.is_zero() && self.body.len() as u64 <= SMALL_BODY_MAX_BYTES;
-        let Some(topic) = may_wait.then(|| B::topic(&self.body)).flatten() else {
+        let respond = |input| Arc::clone(backend).respond(owner, operation, input);
+        let body_bytes = self.input.size();
+        if self.wait.is_zero() || body_bytes as u64 > SMALL_BODY_MAX_BYTES {
+            return respond(self.input).await;
+        }
+
+        let members = match self.input.into_members() {
+            Ok(members) => members,
+            Err(text) => return B::problem(RequestFailure::Unreadable, text),
+        };
+        let topic = B::topic(&members);
+        let parsed = ParsedInput {
+            members,
+            body_bytes,
+        };
+        let once = || respond(JsonInput::Parsed(parsed.clone()));
+        let Some(topic) = topic else {
             return once().await;
         };
         let mut written = backend.store().watch(&topic);

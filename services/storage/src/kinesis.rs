@@ -2,7 +2,8 @@
 //! - `shards` has the rules of shards: which one a record belongs to, splits and merges.
 //! - `streams` creates, describes and deletes streams, and changes their settings.
 //! - `records` writes and reads records.
-//! - `consumers` stores the names of consumers.
+//! - `consumers` stores the names of consumers, and `tags` has the tags of both.
+//! - `selector` finds the members that name a stream.
 //! - `retention` deletes old records, and those of deleted streams.
 //!
 //! A sequence number comes from `next_id()`. Writers hold the lock of a shard from before they get
@@ -12,8 +13,10 @@
 mod consumers;
 mod records;
 mod retention;
+mod selector;
 mod shards;
 mod streams;
+mod tags;
 #[cfg(test)]
 mod tests;
 
@@ -21,16 +24,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use hearth_aws_protocol::ErrorCode;
+use hearth_aws_protocol::model::Input;
+use hearth_kinesis::model::codes;
 use hearth_node::blocking;
 use hearth_node::clock::SharedClock;
 use http::StatusCode;
+use selector::StreamSelector;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use shards::Shard;
 use tokio::sync::Notify;
 
-use crate::json::{Backend, JsonResponse, Owner, RequestFailure, store_failure};
+use crate::json::{Backend, JsonInput, JsonResponse, Owner, RequestFailure, store_failure};
 use crate::space::{BLOCK_BYTES, MANAGEMENT};
 use crate::store::schema::{Table, Type};
 use crate::store::usage::Resource;
@@ -75,7 +81,7 @@ pub(crate) const TABLES: &[Table] = &[
 const READS: &str = "Describe Get List Subscribe";
 /// The verbs of the other operations that need no space.
 const DELETIONS: &str = "Decrease Delete Deregister Remove Untag";
-/// A larger body is parsed on a blocking thread.
+/// A larger input is decoded on a blocking thread.
 const INLINE_MAX_BYTES: usize = 64 << 10;
 const HOUR_MS: i64 = 3_600_000;
 
@@ -197,8 +203,8 @@ fn name_in_arn(arn: &str) -> Option<&str> {
 /// The reason why an operation was not executed.
 #[derive(Debug)]
 enum KinesisError {
-    /// The name of AWS's exception, and its message.
-    Rejected(&'static str, String),
+    /// AWS's error code, and the message.
+    Rejected(ErrorCode, String),
     Store(StoreError),
 }
 
@@ -217,11 +223,20 @@ impl From<serde_json::Error> for KinesisError {
 type OperationResult = Result<Value, KinesisError>;
 
 fn invalid(text: impl Display) -> KinesisError {
-    KinesisError::Rejected("InvalidArgumentException", text.to_string())
+    KinesisError::Rejected(codes::INVALID_ARGUMENT, text.to_string())
 }
 
 fn missing(text: impl Display) -> KinesisError {
-    KinesisError::Rejected("ResourceNotFoundException", text.to_string())
+    KinesisError::Rejected(codes::RESOURCE_NOT_FOUND, text.to_string())
+}
+
+fn exceeded(text: String) -> KinesisError {
+    KinesisError::Rejected(codes::LIMIT_EXCEEDED, text)
+}
+
+/// Returns the size of a page, which is at most `max`.
+fn page_size(requested: Option<i32>, max: usize) -> usize {
+    requested.map_or(max, |size| max.min(size.unsigned_abs() as usize))
 }
 
 fn has_verb(operation: &str, verbs: &str) -> bool {
@@ -246,7 +261,7 @@ impl StreamAccess {
     }
 }
 
-/// One request: its transaction, its time and its members.
+/// One request: its transaction, its owner and its time.
 struct Request<'a, 't> {
     tx: &'a Transaction<'t>,
     access: StreamAccess,
@@ -254,47 +269,19 @@ struct Request<'a, 't> {
     region: &'a str,
     account: &'a str,
     now: i64,
-    input: &'a Map<String, Value>,
 }
 
-impl<'t> Request<'_, 't> {
-    /// Returns a request with other members, in the same transaction.
-    fn with<'b>(&'b self, input: &'b Map<String, Value>) -> Request<'b, 't> {
-        Request { input, ..*self }
-    }
-
-    fn text(&self, member: &str) -> Option<&str> {
-        self.input.get(member)?.as_str()
-    }
-
-    fn number(&self, member: &str) -> Option<i64> {
-        self.input.get(member)?.as_i64()
-    }
-
-    /// Returns the size of a page.
-    fn limit(&self, member: &str, max: usize) -> usize {
-        let request = self.number(member).and_then(|n| usize::try_from(n).ok());
-        request.unwrap_or(max).clamp(1, max)
-    }
-
-    /// Returns a required member.
-    fn required(&self, member: &str) -> Result<&str, KinesisError> {
-        self.text(member).ok_or_else(|| {
-            let text = format!(
-                "1 validation error detected: Value null at '{member}' failed to satisfy constraint: Member must not be null"
-            );
-            KinesisError::Rejected("ValidationException", text)
-        })
-    }
-
-    /// Finds the stream that the request names by its name or by an ARN. Returns its id and its
-    /// metadata.
-    fn stream(&self) -> Result<(i64, Stream), KinesisError> {
-        let arns = ["StreamARN", "ResourceARN", "ConsumerARN"];
-        let arn = arns.iter().find_map(|member| self.text(member));
-        let of_arn = arn.and_then(name_in_arn);
-        let provided = self.text("StreamName");
-        let name = provided.or(of_arn);
+impl Request<'_, '_> {
+    /// Finds a stream by its name or by an ARN. Returns its id and its metadata.
+    fn stream<'s>(
+        &self,
+        selector: impl Into<StreamSelector<'s>>,
+    ) -> Result<(i64, Stream), KinesisError> {
+        let StreamSelector {
+            name: provided,
+            arn,
+        } = selector.into();
+        let name = provided.or_else(|| name_in_arn(arn?));
         let name = name.ok_or_else(|| invalid("Either StreamName or StreamARN is required."))?;
         // The lookup uses only the name, but policies were evaluated against the whole ARN. So the
         // rest of the ARN must match the stream's too.
@@ -316,7 +303,7 @@ impl<'t> Request<'_, 't> {
             return Ok(());
         }
         let text = Owner::DENIED.to_owned();
-        Err(KinesisError::Rejected("AccessDeniedException", text))
+        Err(KinesisError::Rejected(codes::ACCESS_DENIED, text))
     }
 
     /// Locks the stream with this name as the operation needs it, and reads it.
@@ -330,17 +317,15 @@ impl<'t> Request<'_, 't> {
         Ok(Stream::load(self.tx, name)?)
     }
 
-    /// Returns the name of a new stream or consumer.
-    fn new_name(&self, member: &str) -> Result<&str, KinesisError> {
-        let name = self.required(member)?;
-        let is_valid = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
-        if (1..=128).contains(&name.len()) && name.chars().all(is_valid) {
-            return Ok(name);
-        }
-        let text = format!(
-            "1 validation error detected: Value '{name}' at '{member}' failed to satisfy constraint: Member must satisfy regular expression pattern: [a-zA-Z0-9_.-]+"
-        );
-        Err(KinesisError::Rejected("ValidationException", text))
+    /// Changes the metadata of a stream.
+    fn change<'s>(
+        &self,
+        selector: impl Into<StreamSelector<'s>>,
+        work: impl FnOnce(&mut Stream) -> Result<(), KinesisError>,
+    ) -> OperationResult {
+        let (id, mut stream) = self.stream(selector)?;
+        work(&mut stream)?;
+        self.save(id, &stream)
     }
 
     fn save(&self, id: i64, stream: &Stream) -> OperationResult {
@@ -349,57 +334,60 @@ impl<'t> Request<'_, 't> {
     }
 }
 
-type Handler = fn(&Request<'_, '_>) -> OperationResult;
+/// An operation with its decoded input. It runs again if the connection to the database is lost.
+type Handler = Box<dyn Fn(&Request<'_, '_>) -> OperationResult + Send>;
+type Decoder = fn(Map<String, Value>) -> Result<Handler, KinesisError>;
 
-const OPERATIONS: [(&str, Handler); 33] = [
-    ("AddTagsToStream", streams::tag),
-    ("CreateStream", streams::create),
-    ("DecreaseStreamRetentionPeriod", streams::retain_shorter),
-    ("DeleteStream", streams::delete),
-    ("DeregisterStreamConsumer", consumers::deregister),
-    ("DescribeLimits", streams::limits),
-    ("DescribeStream", streams::describe),
-    ("DescribeStreamConsumer", consumers::describe),
-    ("DescribeStreamSummary", streams::summary),
-    ("DisableEnhancedMonitoring", streams::unmonitor),
-    ("EnableEnhancedMonitoring", streams::monitor),
-    ("GetRecords", records::get),
-    ("GetShardIterator", records::iterator),
-    ("IncreaseStreamRetentionPeriod", streams::retain_longer),
-    ("ListShards", streams::list_shards),
-    ("ListStreamConsumers", consumers::list),
-    ("ListStreams", streams::list),
-    ("ListTagsForResource", streams::tags),
-    ("ListTagsForStream", streams::tags),
-    ("MergeShards", streams::merge),
-    ("PutRecord", records::put),
-    ("PutRecords", records::put_all),
-    ("RegisterStreamConsumer", consumers::register),
-    ("RemoveTagsFromStream", streams::untag),
-    ("SplitShard", streams::split),
-    ("StartStreamEncryption", streams::encrypt),
-    ("StopStreamEncryption", streams::decrypt),
-    ("SubscribeToShard", records::subscribe),
-    ("TagResource", streams::tag),
-    ("UntagResource", streams::untag),
-    ("UpdateMaxRecordSize", streams::set_record_size),
-    ("UpdateShardCount", streams::scale),
-    ("UpdateStreamMode", streams::set_mode),
-];
-
-/// Returns the members of a request.
-async fn parse(body: Bytes) -> Result<Map<String, Value>, KinesisError> {
-    let is_small = body.len() <= INLINE_MAX_BYTES;
-    let work = move || -> Result<Map<String, Value>, KinesisError> {
-        let unreadable = |text: String| KinesisError::Rejected("SerializationException", text);
-        crate::limits::check_kinesis_request(&body).map_err(|e| unreadable(e.to_string()))?;
-        hearth_bounded::json::from_slice(&body).map_err(|e| unreadable(e.to_string()))
-    };
-    if is_small {
-        return work();
-    }
-    blocking::run(work).await.map_err(internal)?
+fn decode<I: Input + Send + 'static>(
+    members: Map<String, Value>,
+    run: fn(&Request<'_, '_>, &I) -> OperationResult,
+) -> Result<Handler, KinesisError> {
+    let input = hearth_kinesis::decode(members)
+        .map_err(|error| KinesisError::Rejected(error.code(), error.message().to_owned()))?;
+    Ok(Box::new(move |request| run(request, &input)))
 }
+
+macro_rules! operations {
+    ($($name:ident => $run:path,)*) => {
+        &[$((stringify!($name), |members| decode(members, $run))),*]
+    };
+}
+
+const OPERATIONS: &[(&str, Decoder)] = operations! {
+    AddTagsToStream => tags::add,
+    CreateStream => streams::create,
+    DecreaseStreamRetentionPeriod => streams::retain_shorter,
+    DeleteStream => streams::delete,
+    DeregisterStreamConsumer => consumers::deregister,
+    DescribeLimits => streams::limits,
+    DescribeStream => streams::describe,
+    DescribeStreamConsumer => consumers::describe,
+    DescribeStreamSummary => streams::summary,
+    DisableEnhancedMonitoring => streams::unmonitor,
+    EnableEnhancedMonitoring => streams::monitor,
+    GetRecords => records::get,
+    GetShardIterator => records::iterator,
+    IncreaseStreamRetentionPeriod => streams::retain_longer,
+    ListShards => streams::list_shards,
+    ListStreamConsumers => consumers::list,
+    ListStreams => streams::list,
+    ListTagsForResource => tags::list_for_resource,
+    ListTagsForStream => tags::list,
+    MergeShards => streams::merge,
+    PutRecord => records::put,
+    PutRecords => records::put_all,
+    RegisterStreamConsumer => consumers::register,
+    RemoveTagsFromStream => tags::remove,
+    SplitShard => streams::split,
+    StartStreamEncryption => streams::encrypt,
+    StopStreamEncryption => streams::decrypt,
+    SubscribeToShard => records::subscribe,
+    TagResource => tags::tag_resource,
+    UntagResource => tags::untag_resource,
+    UpdateMaxRecordSize => streams::set_record_size,
+    UpdateShardCount => streams::scale,
+    UpdateStreamMode => streams::set_mode,
+};
 
 impl Streams {
     pub(crate) fn new(store: Store, region: &str, account: &str, clock: SharedClock) -> Self {
@@ -422,23 +410,32 @@ impl Streams {
         self: Arc<Self>,
         owner: &Owner,
         operation: &str,
-        body: Bytes,
+        input: JsonInput,
     ) -> Result<String, KinesisError> {
-        let Some(&(_, handler)) = OPERATIONS.iter().find(|(name, _)| *name == operation) else {
+        let Some(&(_, decoder)) = OPERATIONS.iter().find(|(name, _)| *name == operation) else {
             return Err(KinesisError::Rejected(
-                "UnknownOperationException",
+                codes::UNKNOWN_OPERATION,
                 String::new(),
             ));
         };
-        let (bytes, access) = (body.len() as u64, StreamAccess::for_operation(operation));
-        let input = parse(body).await?;
+        let (bytes, access) = (input.size(), StreamAccess::for_operation(operation));
+        let decode = move || {
+            let unreadable = |text| KinesisError::Rejected(codes::SERIALIZATION, text);
+            decoder(input.into_members().map_err(unreadable)?)
+        };
+        let handler = if bytes <= INLINE_MAX_BYTES {
+            decode()?
+        } else {
+            blocking::run(decode).await.map_err(internal)??
+        };
+
         let mut reserved = None;
         if access != StreamAccess::Read && !has_verb(operation, DELETIONS) {
             let mut reservation = self.store.space().reserve(owner.account());
             // SDKs retry `LimitExceededException`, which would not help.
-            let unwritten = reservation.grow(BLOCK_BYTES + bytes).map_err(|error| {
-                KinesisError::Rejected("ValidationException", error.to_string())
-            })?;
+            let unwritten = reservation
+                .grow(BLOCK_BYTES + bytes as u64)
+                .map_err(|error| KinesisError::Rejected(codes::VALIDATION, error.to_string()))?;
             reserved = Some((reservation, unwritten));
         }
         let (streams, named_owner) = (Arc::clone(&self), owner.clone());
@@ -452,7 +449,6 @@ impl Streams {
                 region: &streams.region,
                 account: &streams.account,
                 now: streams.now(),
-                input: &input,
             })?;
             Ok(match response {
                 Value::Null => String::new(),
@@ -477,35 +473,29 @@ fn error_response(status: StatusCode, kind: &str, text: &str) -> JsonResponse {
     )
 }
 
-/// The members by which `GetRecords` and `SubscribeToShard` name their stream.
-#[derive(Deserialize)]
-struct ReaderInput {
-    #[serde(rename = "ShardIterator")]
-    iterator: Option<String>,
-    #[serde(rename = "ConsumerARN")]
-    consumer: Option<String>,
-}
-
 impl Backend for Streams {
     const CONTENT_TYPE: &'static str = "application/x-amz-json-1.1";
     const BLOB: Option<&'static str> = Some("Data");
 
-    async fn respond(self: Arc<Self>, owner: &Owner, operation: &str, body: Bytes) -> JsonResponse {
-        match self.execute(owner, operation, body).await {
+    async fn respond(
+        self: Arc<Self>,
+        owner: &Owner,
+        operation: &str,
+        input: JsonInput,
+    ) -> JsonResponse {
+        match self.execute(owner, operation, input).await {
             Ok(response) => (StatusCode::OK, response),
-            Err(KinesisError::Rejected(kind, text)) => {
-                error_response(StatusCode::BAD_REQUEST, kind, &text)
+            Err(KinesisError::Rejected(code, text)) => {
+                error_response(StatusCode::BAD_REQUEST, code.name, &text)
             }
             Err(KinesisError::Store(error)) => store_failure(&error),
         }
     }
 
-    fn topic(body: &[u8]) -> Option<String> {
-        // Harmless: the request is executed once, and reports what is wrong with it.
-        let input: ReaderInput = hearth_bounded::json::from_slice(body).ok()?;
-        match input.iterator {
-            Some(iterator) => records::read(&iterator).map(|[stream, ..]| id_topic(stream)),
-            None => name_in_arn(&input.consumer?).map(stream_key),
+    fn topic(members: &Map<String, Value>) -> Option<String> {
+        match members.get("ShardIterator").and_then(Value::as_str) {
+            Some(iterator) => records::read(iterator).map(|[stream, ..]| id_topic(stream)),
+            None => name_in_arn(members.get("ConsumerARN")?.as_str()?).map(stream_key),
         }
     }
 

@@ -29,6 +29,7 @@ use std::io;
 use hearth_node::listen::ListenError;
 
 pub use self::dynamodb::TableOwner;
+pub use self::json::ParsedInput;
 pub use self::s3::{ContentOptions, ObjectServerOptions};
 pub use self::services::{ResponseBody, Storage};
 pub use self::space::MANAGEMENT;

@@ -1,4 +1,4 @@
-//! The limits on a request to S3 or Kinesis, checked before a parser gets it. The trees of these
+//! The limits on a document, checked before a parser gets it. The trees of these
 //! parsers are much larger than their input. The checks take linear time and build no tree.
 
 use std::collections::BTreeMap;
@@ -10,18 +10,18 @@ const XML_TAGS_MAX: usize = 120_000;
 /// multipart upload may have. Even an empty element takes up to 700 bytes once it is parsed.
 const XML_REPEATS_MAX: usize = 10_000;
 
-/// The memory that a parsed request to Kinesis may take besides its text. The largest valid request
-/// has 500 records.
-const KINESIS_TREE_MAX_BYTES: usize = 1 << 20;
+/// The memory that a parsed request may take besides its text. The largest valid one has 500 records
+/// for Kinesis.
+const JSON_TREE_MAX_BYTES: usize = 1 << 20;
 
 /// A document is too long, or has too many parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("The document is too long, or has too many values")]
 pub(crate) struct LimitError;
 
-/// Checks the JSON body of a request to Kinesis.
-pub(crate) fn check_kinesis_request(body: &[u8]) -> Result<(), LimitError> {
-    if hearth_bounded::json::parsed_size(body) > body.len() + KINESIS_TREE_MAX_BYTES {
+/// Checks a JSON body. Requests on DynamoDB's items have their own limits.
+pub(crate) fn check_json(body: &[u8]) -> Result<(), LimitError> {
+    if hearth_bounded::json::parsed_size(body) > body.len() + JSON_TREE_MAX_BYTES {
         return Err(LimitError);
     }
     Ok(())
@@ -55,11 +55,11 @@ mod tests {
     #[test]
     fn wide_documents_are_rejected() {
         let wide = format!("[{}0]", "0,".repeat(20_000));
-        assert!(check_kinesis_request(wide.as_bytes()).is_err());
+        assert!(check_json(wide.as_bytes()).is_err());
         let record =
             json!({"Data": "a".repeat(9_000), "PartitionKey": "k", "ExplicitHashKey": "1"});
         let largest = json!({"Records": vec![record; 500]}).to_string();
-        assert_eq!(check_kinesis_request(largest.as_bytes()), Ok(()));
+        assert_eq!(check_json(largest.as_bytes()), Ok(()));
 
         assert!(check_xml("<Part/>".repeat(10_001).as_bytes()).is_err());
         let part = "<Part><ETag>a</ETag><PartNumber>1</PartNumber></Part>";

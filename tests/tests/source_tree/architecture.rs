@@ -20,9 +20,10 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ("crates/records", "core"),
     ("crates/traces", "core kit records"),
     ("services/dynamodb", "bounded aws-protocol"),
+    ("services/kinesis", "aws-protocol"),
     (
         "services/storage",
-        "bounded core node aws-protocol dynamodb",
+        "bounded core node aws-protocol dynamodb kinesis",
     ),
     ("controller", "core proto node logstore"),
     (
@@ -77,7 +78,7 @@ const MAY_ALSO: &[(&str, &str)] = &[
     ("services/sns", "traces"),
     (
         "services/storage-proxy",
-        "aws-client dynamodb kms node routing s3events storage",
+        "aws-client dynamodb kinesis kms node routing s3events storage",
     ),
     ("services/stepfunctions", "events"),
     ("services/sts", "iam node"),
@@ -275,9 +276,10 @@ fn rules_are_pure() {
         "services/logs/src/pattern",
     ];
     let files = ["crates/core/src"].into_iter().chain(rules);
-    let bad = offenders(&files.flat_map(sources).collect(), |line| {
-        banned.iter().any(|word| line.contains(word))
-    });
+    let mut files: BTreeMap<_, _> = files.flat_map(sources).collect();
+    // Like the tests within a file, these are not part of the rules.
+    files.retain(|path, _| !path.ends_with("/tests.rs"));
+    let bad = offenders(&files, |line| banned.iter().any(|word| line.contains(word)));
     assert!(
         bad.is_empty(),
         "rules have no IO, async, clock, chance or hash order:\n{}",

@@ -9,12 +9,18 @@ use crate::shape::{Shape, ShapeKind};
 
 /// Hand-written sample values for patterns that the string generator cannot handle, because they
 /// have anchors in the middle or match almost all of Unicode.
-const BY_HAND: [(&str, &str); 9] = [
+const BY_HAND: [(&str, &str); 12] = [
     ("AccountId", "123456789012"),
     ("LogStreamName", "stream"),
     ("TagKey", "key"),
     ("TagValue", "value"),
     ("DestinationArn", "kafka://topic"),
+    ("ResourceARN", "arn:aws:kinesis:r:123456789012:stream/s"),
+    ("StreamARN", "arn:aws:kinesis:r:123456789012:stream/s"),
+    (
+        "ConsumerARN",
+        "arn:aws:kinesis:r:123456789012:stream/s/consumer/c:1",
+    ),
     (
         "FileSystemArn",
         "arn:aws:elasticfilesystem:us-east-1:123456789012:access-point/fsap-0123456789abcdef0",

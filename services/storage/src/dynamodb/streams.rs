@@ -321,11 +321,9 @@ impl Position {
     }
 }
 
-/// Returns the topic of the stream that a `GetRecords` request reads.
-pub(super) fn topic(body: &[u8]) -> Option<String> {
-    // Harmless: the operation itself rejects an invalid request.
-    let input: GetRecordsInput = hearth_bounded::json::from_slice(body).ok()?;
-    let position = Position::decode(&input.shard_iterator)?;
+/// Returns the topic of the stream that a shard iterator reads.
+pub(super) fn topic(iterator: &str) -> Option<String> {
+    let position = Position::decode(iterator)?;
     position.arn.split('/').nth(1).map(lock_name)
 }
 

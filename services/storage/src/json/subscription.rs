@@ -14,10 +14,10 @@ use http::{HeaderValue, Response};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
 use super::form::WireFormat;
-use super::{Backend, JsonRequest, WAIT_MAX};
+use super::{Backend, JsonInput, JsonRequest, ParsedInput, WAIT_MAX};
 use crate::services::{StorageBody, boxed};
 use crate::store::from_stored;
 
@@ -41,7 +41,7 @@ pub(super) async fn begin<B: Backend>(
             let event = match known {
                 Some(first) => first,
                 None => {
-                    let (status, text) = request.execute(&backend).await;
+                    let (status, text) = request.clone().execute(&backend).await;
                     // An error just ends the stream. The client gets the error itself when it
                     // subscribes again.
                     status.is_success().then_some(text)?
@@ -77,14 +77,18 @@ struct Position {
 fn next_request(request: &JsonRequest, event: &str) -> Option<JsonRequest> {
     let position: Position = from_stored(event).ok()?;
     let number = position.continuation_sequence_number;
-    let mut input: Map<String, Value> = hearth_bounded::json::from_slice(&request.body).ok()?;
+    let mut members = request.input.clone().into_members().ok()?;
     let position = json!({ "Type": "AFTER_SEQUENCE_NUMBER", "SequenceNumber": number });
-    input.insert("StartingPosition".to_owned(), position);
+    members.insert("StartingPosition".to_owned(), position);
+    let body_bytes = request.input.size();
     Some(JsonRequest {
         owner: request.owner.clone(),
         names: request.names,
         operation: OPERATION.to_owned(),
-        body: Value::Object(input).to_string().into(),
+        input: JsonInput::Parsed(ParsedInput {
+            members,
+            body_bytes,
+        }),
         wait: WAIT_MAX,
     })
 }

@@ -1,9 +1,14 @@
 //! The registered consumers of streams.
 
+use hearth_kinesis::model::{
+    DeregisterStreamConsumerInput, DescribeStreamConsumerInput, ListStreamConsumersInput,
+    RegisterStreamConsumerInput, codes,
+};
 use serde_json::{Value, json};
 
 use super::records::time;
-use super::{KinesisError, OperationResult, Request, Stream, missing, streams};
+use super::selector::{ConsumerSelector, StreamSelector};
+use super::{KinesisError, OperationResult, Request, Stream, exceeded, missing, page_size, tags};
 
 /// "You can register up to 20 consumers per data stream."
 const CONSUMERS_MAX: usize = 20;
@@ -24,13 +29,12 @@ fn describe_consumer(stream: &Stream, name: &str, registered: i64) -> Value {
 
 /// Returns the name and the registration time of the consumer that a request names. The ARN of a
 /// deleted consumer does not match a new consumer with the same name.
-pub(super) fn find_consumer(
+pub(super) fn find(
     request: &Request<'_, '_>,
     stream: &Stream,
+    selector: ConsumerSelector<'_>,
 ) -> Result<(String, i64), KinesisError> {
-    let requested = request.text("ConsumerARN");
-    let requested = requested.or_else(|| request.text("ResourceARN"));
-    let name = request.text("ConsumerName");
+    let (requested, name) = (selector.arn, selector.name);
     let mut consumers = stream.consumers.iter();
     let found = consumers.find(|(known, registered)| match requested {
         Some(requested) => requested == arn(stream, known, **registered),
@@ -43,46 +47,72 @@ pub(super) fn find_consumer(
     Ok((name.clone(), *registered))
 }
 
-pub(super) fn register(request: &Request<'_, '_>) -> OperationResult {
-    let (id, mut stream) = request.stream()?;
-    let name = request.new_name("ConsumerName")?;
+pub(super) fn register(
+    request: &Request<'_, '_>,
+    input: &RegisterStreamConsumerInput,
+) -> OperationResult {
+    let (id, mut stream) = request.stream(StreamSelector::from_arn(&input.stream_arn))?;
+    let name = &input.consumer_name;
     if stream.consumers.contains_key(name) {
         let (arn, account) = (&stream.arn, request.account);
         let text =
             format!("Consumer {name} under stream {arn} already exists for account {account}.");
-        return Err(KinesisError::Rejected("ResourceInUseException", text));
+        return Err(KinesisError::Rejected(codes::RESOURCE_IN_USE, text));
     }
     if stream.consumers.len() >= CONSUMERS_MAX {
-        let text = format!("A stream has at most {CONSUMERS_MAX} consumers.");
-        return Err(KinesisError::Rejected("LimitExceededException", text));
+        return Err(exceeded(format!(
+            "A stream has at most {CONSUMERS_MAX} consumers."
+        )));
     }
-    stream.consumers.insert(name.to_owned(), request.now);
-    let tags = stream.consumer_tags.entry(name.to_owned()).or_default();
-    streams::add_tags(request, tags)?;
+
+    stream.consumers.insert(name.clone(), request.now);
+    let own_tags = stream.consumer_tags.entry(name.clone()).or_default();
+    tags::extend(own_tags, input.tags.as_ref())?;
     request.save(id, &stream)?;
     Ok(json!({ "Consumer": describe_consumer(&stream, name, request.now) }))
 }
 
-pub(super) fn deregister(request: &Request<'_, '_>) -> OperationResult {
-    let (id, mut stream) = request.stream()?;
-    let (name, _) = find_consumer(request, &stream)?;
-    stream.consumers.remove(&name);
-    stream.consumer_tags.remove(&name);
-    request.save(id, &stream)
+pub(super) fn deregister(
+    request: &Request<'_, '_>,
+    input: &DeregisterStreamConsumerInput,
+) -> OperationResult {
+    let selector = ConsumerSelector::from(input);
+    request.change(selector, |stream| {
+        let (name, _) = find(request, stream, selector)?;
+        stream.consumers.remove(&name);
+        stream.consumer_tags.remove(&name);
+        Ok(())
+    })
 }
 
-pub(super) fn describe(request: &Request<'_, '_>) -> OperationResult {
-    let (_, stream) = request.stream()?;
-    let (name, registered) = find_consumer(request, &stream)?;
+pub(super) fn describe(
+    request: &Request<'_, '_>,
+    input: &DescribeStreamConsumerInput,
+) -> OperationResult {
+    let selector = ConsumerSelector::from(input);
+    let (_, stream) = request.stream(selector)?;
+    let (name, registered) = find(request, &stream, selector)?;
     let mut consumer = describe_consumer(&stream, &name, registered);
     consumer["StreamARN"] = stream.arn.into();
     Ok(json!({ "ConsumerDescription": consumer }))
 }
 
-pub(super) fn list(request: &Request<'_, '_>) -> OperationResult {
-    let (_, stream) = request.stream()?;
+/// Lists consumers by name. A page token is the name of the last one.
+pub(super) fn list(request: &Request<'_, '_>, input: &ListStreamConsumersInput) -> OperationResult {
+    let (_, stream) = request.stream(StreamSelector::from_arn(&input.stream_arn))?;
+    let after = input.next_token.as_ref();
     let consumers = stream.consumers.iter();
-    let consumers =
-        consumers.map(|(name, registered)| describe_consumer(&stream, name, *registered));
-    Ok(json!({ "Consumers": consumers.collect::<Vec<_>>() }))
+    let mut rest = consumers.filter(|(name, _)| Some(*name) > after);
+    let page = rest
+        .by_ref()
+        .take(page_size(input.max_results, CONSUMERS_MAX));
+    let page: Vec<Value> = page
+        .map(|(name, registered)| describe_consumer(&stream, name, *registered))
+        .collect();
+
+    let mut response = json!({ "Consumers": page });
+    if let Some(last) = page.last().filter(|_| rest.next().is_some()) {
+        response["NextToken"] = last["ConsumerName"].clone();
+    }
+    Ok(response)
 }

@@ -2,18 +2,24 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value, json};
+use hearth_aws_protocol::types::Timestamp;
+use hearth_kinesis::model::{
+    GetRecordsInput, GetShardIteratorInput, PutRecordInput, PutRecordsInput, StartingPosition,
+    SubscribeToShardInput, codes,
+};
+use serde_json::{Value, json};
 
+use super::selector::ConsumerSelector;
 use super::shards::{Shard, find_by_hash_key, id};
 use super::streams::RECORD_KIB;
-use super::{KinesisError, OperationResult, Request, Stream, consumers, invalid, missing};
+use super::{
+    KinesisError, OperationResult, Request, Stream, consumers, invalid, missing, page_size,
+};
 use crate::store::{Lock, Page, from_stored, internal, params};
 
 /// The prefix of sequence numbers. AWS's numbers have 56 digits, too.
 const FIRST_DIGITS: &str = "49";
-const KEY_MAX_CHARS: usize = 256;
-/// The maximum number of records in `PutRecords`, and in a `GetRecords` response.
-const PUT_MAX: usize = 500;
+/// The maximum number of records in a `GetRecords` response.
 const GET_MAX: usize = 10_000;
 /// "The maximum size of data that GetRecords can return is 10 MB."
 const GET_MAX_BYTES: u64 = 10 << 20;
@@ -42,32 +48,41 @@ pub(super) fn time(unix_ms: i64) -> Value {
     from_stored(&text).unwrap_or(Value::Null)
 }
 
+pub(super) fn unix_ms(time: Timestamp) -> i64 {
+    time.0.unix_timestamp() * 1_000 + i64::from(time.0.millisecond())
+}
+
+/// Ends a request that only asks whether it would succeed. It must follow all checks.
+fn end_dry_run(dry_run: Option<bool>) -> Result<(), KinesisError> {
+    if dry_run == Some(true) {
+        let text = "The request would have succeeded, but DryRun was set.".to_owned();
+        return Err(KinesisError::Rejected(codes::DRY_RUN_OPERATION, text));
+    }
+    Ok(())
+}
+
 /// A valid record that is not written yet.
 struct NewRecord<'a> {
     shard: i64,
     key: &'a str,
-    data: Vec<u8>,
+    data: &'a [u8],
 }
 
 /// Checks a record of a request, and finds its shard.
 fn check<'a>(
     stream: &Stream,
-    record: &'a Map<String, Value>,
+    data: &'a [u8],
+    key: Option<&'a str>,
+    explicit_hash: Option<&str>,
 ) -> Result<NewRecord<'a>, KinesisError> {
-    let text = |member: &str| record.get(member).and_then(Value::as_str);
-    let key = text("PartitionKey").unwrap_or_default();
-    if key.is_empty() || key.chars().count() > KEY_MAX_CHARS {
-        return Err(invalid("A partition key has 1 to 256 characters."));
-    }
-    let data = STANDARD.decode(text("Data").unwrap_or_default());
-    let data = data.map_err(|_| invalid("The data of a record is not base64."))?;
-    let max_kib = stream.record_max_kib.unwrap_or(RECORD_KIB.0);
+    let key = key.ok_or_else(|| invalid("A record of this stream needs a PartitionKey."))?;
+    let max_kib = stream.record_max_kib.unwrap_or(RECORD_KIB);
     if data.len() > max_kib << 10 {
         return Err(invalid(format!(
             "Record size must be at most {max_kib} KiB."
         )));
     }
-    let hash = match text("ExplicitHashKey") {
+    let hash = match explicit_hash {
         None => u128::from_be_bytes(md5::compute(key).0),
         Some(hash) => hash.parse().map_err(|_| {
             invalid(format!(
@@ -120,67 +135,86 @@ fn encrypted(mut response: Value, stream: &Stream) -> Value {
     response
 }
 
-pub(super) fn put(request: &Request<'_, '_>) -> OperationResult {
-    let (id, stream) = request.stream()?;
-    let mut written = write(request, id, &stream, &[check(&stream, request.input)?])?;
+pub(super) fn put(request: &Request<'_, '_>, input: &PutRecordInput) -> OperationResult {
+    let (id, stream) = request.stream(input)?;
+    let (key, hash) = (&input.partition_key, &input.explicit_hash_key);
+    let record = check(&stream, &input.data, key.as_deref(), hash.as_deref())?;
+    end_dry_run(input.dry_run)?;
+    let mut written = write(request, id, &stream, &[record])?;
     Ok(encrypted(written.pop().unwrap_or_default(), &stream))
 }
 
-pub(super) fn put_all(request: &Request<'_, '_>) -> OperationResult {
-    let (id, stream) = request.stream()?;
-    let records = request.input.get("Records").and_then(Value::as_array);
-    let records = records.map(Vec::as_slice).unwrap_or_default();
-    if records.is_empty() || records.len() > PUT_MAX {
-        return Err(invalid("PutRecords takes 1 to 500 records."));
+pub(super) fn put_all(request: &Request<'_, '_>, input: &PutRecordsInput) -> OperationResult {
+    let (id, stream) = request.stream(input)?;
+    let mut checked = Vec::with_capacity(input.records.len());
+    for record in &input.records {
+        let (key, hash) = (&record.partition_key, &record.explicit_hash_key);
+        checked.push(check(
+            &stream,
+            &record.data,
+            key.as_deref(),
+            hash.as_deref(),
+        )?);
     }
-    let mut checked = Vec::with_capacity(records.len());
-    for record in records {
-        let record = record
-            .as_object()
-            .ok_or_else(|| invalid("A record must be an object."))?;
-        checked.push(check(&stream, record)?);
-    }
+    end_dry_run(input.dry_run)?;
     let written = write(request, id, &stream, &checked)?;
     let response = json!({ "FailedRecordCount": 0, "Records": written });
     Ok(encrypted(response, &stream))
 }
 
-/// Handles `GetShardIterator`. The iterator holds the number of the record after which reading
-/// starts.
-pub(super) fn iterator(request: &Request<'_, '_>) -> OperationResult {
-    let (stream_id, stream) = request.stream()?;
-    let expected = request.required("ShardId")?;
-    let shard = stream.shards.iter().find(|shard| shard.id() == expected);
+pub(super) fn iterator(
+    request: &Request<'_, '_>,
+    input: &GetShardIteratorInput,
+) -> OperationResult {
+    let (id, stream) = request.stream(input)?;
+    let position = StartingPosition {
+        type_: input.shard_iterator_type.clone(),
+        sequence_number: input.starting_sequence_number.clone(),
+        timestamp: input.timestamp,
+    };
+    let iterator = find_position(request, id, &stream, &input.shard_id, &position)?;
+    end_dry_run(input.dry_run)?;
+    Ok(json!({ "ShardIterator": iterator }))
+}
+
+/// Returns the iterator for a position in a shard. It holds the number of the record after which
+/// reading starts.
+fn find_position(
+    request: &Request<'_, '_>,
+    stream_id: i64,
+    stream: &Stream,
+    shard_id: &str,
+    position: &StartingPosition,
+) -> Result<String, KinesisError> {
+    let (name, account) = (&stream.name, request.account);
+    let shard = stream.shards.iter().find(|shard| shard.id() == shard_id);
     let shard = shard.ok_or_else(|| {
-        let (name, account) = (&stream.name, request.account);
         missing(format!(
-            "Shard {expected} in stream {name} under account {account} does not exist"
+            "Shard {shard_id} in stream {name} under account {account} does not exist"
         ))
     })?;
-    let after = match request.required("ShardIteratorType")? {
+
+    let after = match position.type_.as_str() {
         "TRIM_HORIZON" => shard.after,
         "LATEST" => latest(request, stream_id, shard)?,
         "AT_TIMESTAMP" => {
-            let at = request.input.get("Timestamp").and_then(Value::as_f64);
-            let at = at.ok_or_else(|| {
+            let at = position.timestamp.ok_or_else(|| {
                 invalid("Must specify timestamp parameter for iterator of type AT_TIMESTAMP.")
             })?;
             before(request, stream_id, shard, at)?
         }
-        kind @ ("AT_SEQUENCE_NUMBER" | "AFTER_SEQUENCE_NUMBER") => {
-            let requested = request.text("StartingSequenceNumber").unwrap_or_default();
+        kind => {
+            let requested = position.sequence_number.as_deref().unwrap_or_default();
             let requested_number = number(requested).ok_or_else(|| {
-                let (name, account) = (&stream.name, request.account);
                 invalid(format!(
-                    "StartingSequenceNumber {requested} used in GetShardIterator on shard {expected} in stream {name} under account {account} is invalid."
+                    "StartingSequenceNumber {requested} used in GetShardIterator on shard {shard_id} in stream {name} under account {account} is invalid."
                 ))
             })?;
             requested_number.saturating_sub(i64::from(kind == "AT_SEQUENCE_NUMBER"))
         }
-        other => return Err(invalid(format!("Invalid ShardIteratorType: {other}"))),
     };
-    let iterator = encode_iterator(stream_id, shard.number, after.max(shard.after), request.now);
-    Ok(json!({ "ShardIterator": iterator }))
+    let after = after.max(shard.after);
+    Ok(encode_iterator(stream_id, shard.number, after, request.now))
 }
 
 /// Returns the number of the last record of a shard. A later number of another shard is no safe
@@ -194,21 +228,19 @@ fn latest(request: &Request<'_, '_>, stream: i64, shard: &Shard) -> Result<i64, 
     Ok(found.map_or(shard.after, |(last,)| last))
 }
 
-/// Returns the position before the first record that came at or after a time in seconds.
+/// Returns the position before the first record that came at or after a time.
 fn before(
     request: &Request<'_, '_>,
     stream: i64,
     shard: &Shard,
-    seconds: f64,
+    at: Timestamp,
 ) -> Result<i64, KinesisError> {
-    #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
-    let unix_ms = (seconds * 1_000.0).round() as i64;
     // The times of concurrent writers are not quite in the order of their numbers.
     let sql = "SELECT min(id) FROM (SELECT id FROM kinesis_records
         WHERE stream = $1 AND arrived >= $2 ORDER BY arrived LIMIT 10000) AS earliest";
     let found = request
         .tx
-        .first::<(Option<i64>,)>(sql, params![stream, unix_ms])?;
+        .first::<(Option<i64>,)>(sql, params![stream, unix_ms(at)])?;
     let last = latest(request, stream, shard)?;
     let first = found.and_then(|(first,)| first);
     Ok(first.map_or(last, |first| last.min(first - 1)))
@@ -228,20 +260,27 @@ pub(super) fn read(iterator: &str) -> Option<[i64; 4]> {
     parts?.try_into().ok()
 }
 
-pub(super) fn get(request: &Request<'_, '_>) -> OperationResult {
-    page(request, GET_MAX_BYTES)
+pub(super) fn get(request: &Request<'_, '_>, input: &GetRecordsInput) -> OperationResult {
+    let limit = page_size(input.limit, GET_MAX);
+    let response = page(request, &input.shard_iterator, limit, GET_MAX_BYTES)?;
+    end_dry_run(input.dry_run)?;
+    Ok(response)
 }
 
 /// Returns records and the next iterator. A closed shard ends with its last record.
-fn page(request: &Request<'_, '_>, max_bytes: u64) -> OperationResult {
-    let iterator = request.required("ShardIterator")?;
+fn page(
+    request: &Request<'_, '_>,
+    iterator: &str,
+    limit: usize,
+    max_bytes: u64,
+) -> OperationResult {
     let Some([stream_id, number, mut after, created]) = read(iterator) else {
         return Err(invalid("Invalid ShardIterator."));
     };
     if request.now.saturating_sub(created) > ITERATOR_MS {
         let text = "Iterator expired. An iterator lives for 300000 milliseconds.";
         return Err(KinesisError::Rejected(
-            "ExpiredIteratorException",
+            codes::EXPIRED_ITERATOR,
             text.to_owned(),
         ));
     }
@@ -251,7 +290,6 @@ fn page(request: &Request<'_, '_>, max_bytes: u64) -> OperationResult {
         found.ok_or_else(|| missing("The stream of the iterator no longer exists."))?;
     let stream: Stream = from_stored(&document)?;
     request.check_owner(&stream.name)?;
-    let limit = request.limit("Limit", GET_MAX);
     // A page that is cut ends with the first record that does not fit.
     let (mut rows, is_cut) = request.tx.page::<(i64, i64, String, Vec<u8>)>(Page {
         columns: "id, arrived, partition_key, data",
@@ -290,24 +328,18 @@ fn page(request: &Request<'_, '_>, max_bytes: u64) -> OperationResult {
 }
 
 /// Returns the next event of a subscription: records, and the position after them.
-pub(super) fn subscribe(request: &Request<'_, '_>) -> OperationResult {
-    let (_, stream) = request.stream()?;
-    consumers::find_consumer(request, &stream)?;
-    let name = Value::from(stream.name);
-    let position = request.input.get("StartingPosition");
-    let position = |member: &str| position.and_then(|position| position.get(member));
-    let members = [
-        ("StreamName", Some(&name)),
-        ("ShardId", request.input.get("ShardId")),
-        ("ShardIteratorType", position("Type")),
-        ("StartingSequenceNumber", position("SequenceNumber")),
-        ("Timestamp", position("Timestamp")),
-    ];
-    let members = members.into_iter();
-    let members = members.filter_map(|(name, value)| Some((name.to_owned(), value?.clone())));
-    let found = iterator(&request.with(&members.collect()))?;
-    let found = found.as_object().cloned().unwrap_or_default();
-    let mut event = page(&request.with(&found), EVENT_MAX_BYTES)?;
+pub(super) fn subscribe(
+    request: &Request<'_, '_>,
+    input: &SubscribeToShardInput,
+) -> OperationResult {
+    let consumer = ConsumerSelector::from_arn(&input.consumer_arn);
+    let (id, stream) = request.stream(consumer)?;
+    consumers::find(request, &stream, consumer)?;
+    let position = &input.starting_position;
+    let iterator = find_position(request, id, &stream, &input.shard_id, position)?;
+    end_dry_run(input.dry_run)?;
+
+    let mut event = page(request, &iterator, GET_MAX, EVENT_MAX_BYTES)?;
     let next = event["NextShardIterator"].as_str().and_then(read);
     if let (Some([_, _, after, _]), Some(event)) = (next, event.as_object_mut()) {
         event.remove("NextShardIterator");

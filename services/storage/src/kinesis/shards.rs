@@ -56,6 +56,41 @@ impl Shard {
     }
 }
 
+/// A period of time, in milliseconds since 1970. Both ends are included.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Period {
+    pub(super) from: i64,
+    pub(super) until: i64,
+}
+
+impl Period {
+    pub(super) const fn at(time: i64) -> Self {
+        Self {
+            from: time,
+            until: time,
+        }
+    }
+
+    pub(super) const fn since(from: i64) -> Self {
+        let until = i64::MAX;
+        Self { from, until }
+    }
+}
+
+/// Returns the shards that were open at some time of a period. A shard opens when its parents close.
+pub(super) fn open_during(shards: &[Shard], period: Period) -> impl Iterator<Item = &Shard> {
+    let opened = move |shard: &Shard| {
+        let parent = shard.parents.first()?;
+        // Harmless: a parent that is not found has expired, so it closed before any retained record.
+        let index = shards.binary_search_by_key(parent, |one| one.number).ok()?;
+        Some(shards[index].closed?.at)
+    };
+    shards.iter().filter(move |shard| {
+        shard.closed.is_none_or(|end| end.at >= period.from)
+            && opened(shard).is_none_or(|start| start <= period.until)
+    })
+}
+
 /// The point at which shards are split or merged: the time, and a number between those of
 /// the records before and after it.
 #[derive(Clone, Copy, Debug)]

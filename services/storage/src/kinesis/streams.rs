@@ -1,15 +1,25 @@
 //! Creating, describing and configuring streams.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use hearth_kinesis::model::{
+    CreateStreamInput, DecreaseStreamRetentionPeriodInput, DeleteStreamInput, DescribeLimitsInput,
+    DescribeStreamInput, DescribeStreamSummaryInput, DisableEnhancedMonitoringInput,
+    EnableEnhancedMonitoringInput, IncreaseStreamRetentionPeriodInput, ListShardsInput,
+    ListStreamsInput, MergeShardsInput, ShardFilter, SplitShardInput, StartStreamEncryptionInput,
+    StopStreamEncryptionInput, StreamModeDetails, UpdateMaxRecordSizeInput, UpdateShardCountInput,
+    UpdateStreamModeInput, codes,
+};
 use serde_json::{Value, json};
 
-use super::records::time;
-use super::shards::{self, ReshardPoint, Shard, find_by_hash_key};
+use super::records::{time, unix_ms};
+use super::selector::StreamSelector;
+use super::shards::{self, Period, ReshardPoint, Shard, find_by_hash_key};
 use super::{
-    KinesisError, OperationResult, Request, Stream, consumers, invalid, missing, owner_of,
+    HOUR_MS, KinesisError, OperationResult, Request, Stream, exceeded, invalid, missing, owner_of,
+    page_size, tags,
 };
 use crate::store::{Lock, Page, from_stored, params};
 
@@ -23,14 +33,10 @@ const SHARDS_MAX: usize = 1_000;
 const CLOSED_MAX: usize = 10_000;
 /// The shards of a new stream in the on-demand mode.
 const ON_DEMAND_SHARDS: usize = 4;
-const TAGS_MAX: usize = 50;
-const TAG_KEY_MAX_CHARS: usize = 128;
-const TAG_VALUE_MAX_CHARS: usize = 256;
-const KEY_ID_MAX_BYTES: usize = 2_048;
 /// The retention period in hours: the default and the maximum.
 const RETENTION: (i64, i64) = (24, 8_760);
-/// The limit of a record's size in KiB: the default and the maximum.
-pub(super) const RECORD_KIB: (usize, usize) = (1_024, 10_240);
+/// The default limit of a record's size.
+pub(super) const RECORD_KIB: usize = 1_024;
 /// "ALL" stands for these metrics.
 const METRICS: [&str; 7] = [
     "IncomingBytes",
@@ -42,55 +48,48 @@ const METRICS: [&str; 7] = [
     "WriteProvisionedThroughputExceeded",
 ];
 
-fn exceeded(text: String) -> KinesisError {
-    KinesisError::Rejected("LimitExceededException", text)
-}
-
-/// Reads a shard count from the request member `member`, and checks that a stream may have that
-/// many shards.
-fn shard_count(request: &Request<'_, '_>, member: &str) -> Result<Option<usize>, KinesisError> {
-    let Some(count) = request.number(member) else {
-        return Ok(None);
-    };
+/// Checks that a stream may have this many shards.
+fn shard_count(count: i32) -> Result<usize, KinesisError> {
     match usize::try_from(count) {
-        Ok(count @ 1..=SHARDS_MAX) => Ok(Some(count)),
+        Ok(count @ 1..=SHARDS_MAX) => Ok(count),
         _ => Err(exceeded(format!(
             "A stream of this server has 1 to {SHARDS_MAX} shards, not {count}."
         ))),
     }
 }
 
-fn is_on_demand(request: &Request<'_, '_>) -> bool {
-    let mode = request.input.get("StreamModeDetails");
-    mode.is_some_and(|mode| mode["StreamMode"] == "ON_DEMAND")
+fn is_on_demand(details: &StreamModeDetails) -> bool {
+    details.stream_mode == "ON_DEMAND"
 }
 
-fn record_size(request: &Request<'_, '_>) -> Result<Option<usize>, KinesisError> {
-    let (least, max) = RECORD_KIB;
-    match request.number("MaxRecordSizeInKiB").map(usize::try_from) {
-        None => Ok(None),
-        Some(Ok(size)) if (least..=max).contains(&size) => Ok(Some(size)),
-        Some(_) => Err(invalid(format!(
-            "MaxRecordSizeInKiB must be between {least} and {max}."
-        ))),
-    }
+fn record_size(kib: i32) -> usize {
+    kib.unsigned_abs() as usize
 }
 
-pub(super) fn set_record_size(request: &Request<'_, '_>) -> OperationResult {
-    let size = record_size(request)?.ok_or_else(|| invalid("MaxRecordSizeInKiB is required."))?;
-    change(request, |stream| {
-        stream.record_max_kib = Some(size);
+pub(super) fn set_record_size(
+    request: &Request<'_, '_>,
+    input: &UpdateMaxRecordSizeInput,
+) -> OperationResult {
+    let arn = input.stream_arn.as_deref();
+    request.change(StreamSelector { name: None, arn }, |stream| {
+        stream.record_max_kib = Some(record_size(input.max_record_size_in_ki_b));
         Ok(())
     })
 }
 
-pub(super) fn create(request: &Request<'_, '_>) -> OperationResult {
-    let (name, account) = (request.new_name("StreamName")?, request.account);
+pub(super) fn create(request: &Request<'_, '_>, input: &CreateStreamInput) -> OperationResult {
+    if input.record_distribution_strategy.as_deref() == Some("AUTO") {
+        return Err(invalid(
+            "Hearth does not have the RecordDistributionStrategy AUTO. Use random partition keys.",
+        ));
+    }
+
+    let (name, account) = (&input.stream_name, request.account);
     let (tx, owner) = (request.tx, owner_of(name));
     tx.lock([Lock::exclusive(format!("kinesis/account/{owner}"))]);
     if request.named(name)?.is_some() {
         let text = format!("Stream {name} under account {account} already exists.");
-        return Err(KinesisError::Rejected("ResourceInUseException", text));
+        return Err(KinesisError::Rejected(codes::RESOURCE_IN_USE, text));
     }
     let sql = "SELECT count(*) FROM kinesis_streams WHERE owner = $1";
     let (streams,) = tx.first::<(u64,)>(sql, params![owner])?.unwrap_or_default();
@@ -99,36 +98,37 @@ pub(super) fn create(request: &Request<'_, '_>) -> OperationResult {
             "An account can have {STREAMS_MAX} streams. Delete one first."
         )));
     }
-    let (id, is_on_demand) = (tx.next_id()?, is_on_demand(request));
-    let count = match shard_count(request, "ShardCount")? {
-        Some(count) => count,
+
+    let id = tx.next_id()?;
+    let is_on_demand = input.stream_mode_details.as_ref().is_some_and(is_on_demand);
+    let count = match input.shard_count {
+        Some(count) => shard_count(count)?,
         None if is_on_demand => ON_DEMAND_SHARDS,
         None => 1,
     };
     let mut stream = Stream {
-        name: name.to_owned(),
+        name: name.clone(),
         arn: format!("arn:aws:kinesis:{}:{account}:stream/{name}", request.region),
         created: request.now,
         is_on_demand,
         retention_hours: RETENTION.0,
-        record_max_kib: record_size(request)?,
+        record_max_kib: input.max_record_size_in_ki_b.map(record_size),
         shards: shards::first(count, id),
         ..Stream::default()
     };
-    add_tags(request, &mut stream.tags)?;
+    tags::extend(&mut stream.tags, input.tags.as_ref())?;
     request.save(id, &stream)
 }
 
 /// Deletes a stream. Its records may be very many, so `retention` deletes them later.
-pub(super) fn delete(request: &Request<'_, '_>) -> OperationResult {
-    let (id, stream) = request.stream()?;
-    let with_consumers = request.input.get("EnforceConsumerDeletion");
-    if !stream.consumers.is_empty() && with_consumers != Some(&Value::Bool(true)) {
+pub(super) fn delete(request: &Request<'_, '_>, input: &DeleteStreamInput) -> OperationResult {
+    let (id, stream) = request.stream(input)?;
+    if !stream.consumers.is_empty() && input.enforce_consumer_deletion != Some(true) {
         let (name, account) = (&stream.name, request.account);
         let text = format!(
             "Stream {name} under account {account} has registered consumers. Deregister them, or set EnforceConsumerDeletion."
         );
-        return Err(KinesisError::Rejected("ResourceInUseException", text));
+        return Err(KinesisError::Rejected(codes::RESOURCE_IN_USE, text));
     }
     let tx = request.tx;
     tx.uncount(&stream.resource(id))?;
@@ -168,11 +168,14 @@ fn described(stream: &Stream) -> Value {
     shown
 }
 
-pub(super) fn summary(request: &Request<'_, '_>) -> OperationResult {
-    let (_, stream) = request.stream()?;
+pub(super) fn summary(
+    request: &Request<'_, '_>,
+    input: &DescribeStreamSummaryInput,
+) -> OperationResult {
+    let (_, stream) = request.stream(input)?;
     let mut shown = described(&stream);
     shown["OpenShardCount"] = stream.open_shards().into();
-    shown["MaxRecordSizeInKiB"] = stream.record_max_kib.unwrap_or(RECORD_KIB.0).into();
+    shown["MaxRecordSizeInKiB"] = stream.record_max_kib.unwrap_or(RECORD_KIB).into();
     shown["ConsumerCount"] = stream.consumers.len().into();
     Ok(json!({ "StreamDescriptionSummary": shown }))
 }
@@ -190,54 +193,108 @@ fn page<'s>(
     (page, rest.next().is_some())
 }
 
-pub(super) fn describe(request: &Request<'_, '_>) -> OperationResult {
-    let (_, stream) = request.stream()?;
-    let after = request.text("ExclusiveStartShardId");
-    let (shards, has_more) = page(stream.shards.iter(), after, request.limit("Limit", 100));
+pub(super) fn describe(request: &Request<'_, '_>, input: &DescribeStreamInput) -> OperationResult {
+    let (_, stream) = request.stream(input)?;
+    let after = input.exclusive_start_shard_id.as_deref();
+    let (shards, has_more) = page(stream.shards.iter(), after, page_size(input.limit, 100));
     let mut shown = described(&stream);
     shown["Shards"] = shards.into_iter().map(Shard::shown).collect();
     shown["HasMoreShards"] = has_more.into();
     Ok(json!({ "StreamDescription": shown }))
 }
 
-pub(super) fn list_shards(request: &Request<'_, '_>) -> OperationResult {
-    let token = request.text("NextToken");
-    // A token has the name of the stream and the last shard of the previous page.
-    let read = token.and_then(|token| String::from_utf8(STANDARD.decode(token).ok()?).ok());
-    let started = read.as_deref().and_then(|text| text.split_once('/'));
-    let (stream, after) = match (token, started) {
-        (None, _) => (request.stream()?.1, request.text("ExclusiveStartShardId")),
-        (Some(_), Some((name, after))) => {
-            let found = request.named(name)?;
-            let found = found.ok_or_else(|| missing(format!("Stream {name} not found.")))?;
-            (found.1, Some(after))
-        }
-        (Some(_), None) => return Err(invalid("Invalid NextToken.")),
+/// The position of `ListShards` after a page.
+struct ShardsToken {
+    stream: String,
+    last_shard: String,
+    period: Period,
+}
+
+impl ShardsToken {
+    fn encode(&self) -> String {
+        let Period { from, until } = self.period;
+        STANDARD.encode(format!(
+            "{}/{}/{from}/{until}",
+            self.stream, self.last_shard
+        ))
+    }
+
+    // Harmless: the caller rejects the token, and its details mean nothing to a client.
+    fn decode(token: &str) -> Option<Self> {
+        let text = String::from_utf8(STANDARD.decode(token).ok()?).ok()?;
+        let mut parts = text.split('/').map(str::to_owned);
+        let (stream, last_shard) = (parts.next()?, parts.next()?);
+        // The tokens of earlier builds have no period.
+        let from = parts.next().map_or(Ok(i64::MIN), |from| from.parse());
+        let until = parts.next().map_or(Ok(i64::MAX), |until| until.parse());
+        let (from, until) = from.ok().zip(until.ok())?;
+        Some(Self {
+            stream,
+            last_shard,
+            period: Period { from, until },
+        })
+    }
+}
+
+/// Returns the period in which the shards of a filter were open. `oldest` is the trim horizon. Source:
+/// <https://docs.aws.amazon.com/kinesis/latest/APIReference/API_ShardFilter.html>
+fn filter_period(filter: &ShardFilter, oldest: i64) -> Result<Period, KinesisError> {
+    let kind = filter.type_.as_str();
+    let required =
+        |member: &str| invalid(format!("A ShardFilter of type {kind} needs a {member}."));
+    let time = || match filter.timestamp {
+        Some(time) => Ok(unix_ms(time).max(oldest)),
+        None => Err(required("Timestamp")),
     };
-    let filter = request.input.get("ShardFilter").unwrap_or(&Value::Null);
-    let kind = filter["Type"].as_str().unwrap_or_default();
-    let after = match kind {
-        "AFTER_SHARD_ID" => after.or_else(|| filter["ShardId"].as_str()),
-        _ => after,
+    Ok(match kind {
+        "AFTER_SHARD_ID" if filter.shard_id.is_none() => return Err(required("ShardId")),
+        "AT_LATEST" => Period::at(i64::MAX),
+        "AT_TIMESTAMP" => Period::at(time()?),
+        "AT_TRIM_HORIZON" => Period::at(oldest),
+        "FROM_TIMESTAMP" => Period::since(time()?),
+        _ => Period::since(i64::MIN),
+    })
+}
+
+pub(super) fn list_shards(request: &Request<'_, '_>, input: &ListShardsInput) -> OperationResult {
+    let (stream, after, period) = if let Some(token) = &input.next_token {
+        let token = ShardsToken::decode(token).ok_or_else(|| invalid("Invalid NextToken."))?;
+        let found = request.named(&token.stream)?;
+        let found = found.ok_or_else(|| missing(format!("Stream {} not found.", token.stream)))?;
+        (found.1, Some(token.last_shard), token.period)
+    } else {
+        let (_, stream) = request.stream(input)?;
+        let filter = input.shard_filter.clone().unwrap_or_default();
+        let oldest = request.now - stream.retention_hours * HOUR_MS;
+        let period = filter_period(&filter, oldest.max(stream.created))?;
+        let after = filter.shard_id.filter(|_| filter.type_ == "AFTER_SHARD_ID");
+        let after = after.max(input.exclusive_start_shard_id.clone());
+        (stream, after, period)
     };
-    // Only `AT_LATEST` excludes closed shards. The other filter types start at the oldest retained
-    // record, and so include every shard that has not expired.
-    let is_latest = kind == "AT_LATEST";
-    let shards = stream.shards.iter();
-    let shards = shards.filter(|shard| !is_latest || shard.closed.is_none());
-    let (shards, has_more) = page(shards, after, request.limit("MaxResults", 1_000));
-    let last = shards.last().map(|shard| shard.id()).unwrap_or_default();
+
+    let shards = shards::open_during(&stream.shards, period);
+    let (shards, has_more) = page(
+        shards,
+        after.as_deref(),
+        page_size(input.max_results, 1_000),
+    );
+    let last_shard = shards.last().filter(|_| has_more).map(|shard| shard.id());
     let mut response = json!({ "Shards": shards.into_iter().map(Shard::shown).collect::<Value>() });
-    if has_more {
-        response["NextToken"] = STANDARD.encode(format!("{}/{last}", stream.name)).into();
+    if let Some(last_shard) = last_shard {
+        let token = ShardsToken {
+            stream: stream.name,
+            last_shard,
+            period,
+        };
+        response["NextToken"] = token.encode().into();
     }
     Ok(response)
 }
 
-pub(super) fn list(request: &Request<'_, '_>) -> OperationResult {
-    let after = request.text("NextToken");
-    let after = after.or_else(|| request.text("ExclusiveStartStreamName"));
-    let limit = request.limit("Limit", 100);
+pub(super) fn list(request: &Request<'_, '_>, input: &ListStreamsInput) -> OperationResult {
+    let after = input.next_token.as_deref();
+    let after = after.or(input.exclusive_start_stream_name.as_deref());
+    let limit = page_size(input.limit, 100);
     let (rows, has_more) = request.tx.page::<(String,)>(Page {
         columns: "document",
         size: "octet_length(document)",
@@ -263,7 +320,7 @@ pub(super) fn list(request: &Request<'_, '_>) -> OperationResult {
     Ok(response)
 }
 
-pub(super) fn limits(request: &Request<'_, '_>) -> OperationResult {
+pub(super) fn limits(request: &Request<'_, '_>, _: &DescribeLimitsInput) -> OperationResult {
     let sql = "SELECT CAST(coalesce(sum(open_shards), 0) AS BIGINT),
         CAST(coalesce(sum(is_on_demand), 0) AS BIGINT) FROM kinesis_streams WHERE owner = $1";
     let sums = request
@@ -278,22 +335,13 @@ pub(super) fn limits(request: &Request<'_, '_>) -> OperationResult {
     }))
 }
 
-/// Changes the stream of a request.
-fn change(
-    request: &Request<'_, '_>,
-    work: impl FnOnce(&mut Stream) -> Result<(), KinesisError>,
-) -> OperationResult {
-    let (id, mut stream) = request.stream()?;
-    work(&mut stream)?;
-    request.save(id, &stream)
-}
-
-/// Changes the shards of the stream of a request, and returns the stream.
+/// Changes the shards of a stream, and returns the stream.
 fn reshard(
     request: &Request<'_, '_>,
+    selector: StreamSelector<'_>,
     work: impl FnOnce(&mut Stream, ReshardPoint) -> Result<(), KinesisError>,
 ) -> Result<Stream, KinesisError> {
-    let (id, mut stream) = request.stream()?;
+    let (id, mut stream) = request.stream(selector)?;
     let moment = ReshardPoint {
         at: request.now,
         last: request.tx.next_id()?,
@@ -309,11 +357,10 @@ fn reshard(
     Ok(stream)
 }
 
-pub(super) fn scale(request: &Request<'_, '_>) -> OperationResult {
-    let count = shard_count(request, "TargetShardCount")?;
-    let count = count.ok_or_else(|| invalid("TargetShardCount is required."))?;
+pub(super) fn scale(request: &Request<'_, '_>, input: &UpdateShardCountInput) -> OperationResult {
+    let count = shard_count(input.target_shard_count)?;
     let mut before = 0;
-    let stream = reshard(request, |stream, moment| {
+    let stream = reshard(request, input.into(), |stream, moment| {
         before = stream.open_shards();
         shards::scale(&mut stream.shards, count, moment);
         Ok(())
@@ -326,9 +373,8 @@ pub(super) fn scale(request: &Request<'_, '_>) -> OperationResult {
     }))
 }
 
-/// Returns the number of the open shard that a member names.
-fn shard(request: &Request<'_, '_>, stream: &Stream, member: &str) -> Result<i64, KinesisError> {
-    let id = request.required(member)?;
+/// Returns the number of the shard with this id.
+fn shard(request: &Request<'_, '_>, stream: &Stream, id: &str) -> Result<i64, KinesisError> {
     let found = stream.shards.iter().find(|shard| shard.id() == id);
     let found = found.ok_or_else(|| {
         let (name, account) = (&stream.name, request.account);
@@ -339,11 +385,10 @@ fn shard(request: &Request<'_, '_>, stream: &Stream, member: &str) -> Result<i64
     Ok(found.number)
 }
 
-pub(super) fn split(request: &Request<'_, '_>) -> OperationResult {
-    reshard(request, |stream, moment| {
-        let number = shard(request, stream, "ShardToSplit")?;
-        let key = request.required("NewStartingHashKey")?;
-        let key = key.parse().ok().filter(|key| {
+pub(super) fn split(request: &Request<'_, '_>, input: &SplitShardInput) -> OperationResult {
+    reshard(request, input.into(), |stream, moment| {
+        let number = shard(request, stream, &input.shard_to_split)?;
+        let key = input.new_starting_hash_key.parse().ok().filter(|key| {
             let parent = find_by_hash_key(&stream.shards, *key);
             parent.is_some_and(|parent| parent.number == number && parent.keys.0 < *key)
         });
@@ -355,10 +400,10 @@ pub(super) fn split(request: &Request<'_, '_>) -> OperationResult {
     Ok(Value::Null)
 }
 
-pub(super) fn merge(request: &Request<'_, '_>) -> OperationResult {
-    reshard(request, |stream, moment| {
-        let one = shard(request, stream, "ShardToMerge")?;
-        let other = shard(request, stream, "AdjacentShardToMerge")?;
+pub(super) fn merge(request: &Request<'_, '_>, input: &MergeShardsInput) -> OperationResult {
+    reshard(request, input.into(), |stream, moment| {
+        let one = shard(request, stream, &input.shard_to_merge)?;
+        let other = shard(request, stream, &input.adjacent_shard_to_merge)?;
         if shards::merge(&mut stream.shards, one, other, moment) {
             return Ok(());
         }
@@ -371,56 +416,69 @@ pub(super) fn merge(request: &Request<'_, '_>) -> OperationResult {
     Ok(Value::Null)
 }
 
-pub(super) fn set_mode(request: &Request<'_, '_>) -> OperationResult {
-    change(request, |stream| {
-        stream.is_on_demand = is_on_demand(request);
+pub(super) fn set_mode(
+    request: &Request<'_, '_>,
+    input: &UpdateStreamModeInput,
+) -> OperationResult {
+    request.change(StreamSelector::from_arn(&input.stream_arn), |stream| {
+        stream.is_on_demand = is_on_demand(&input.stream_mode_details);
         Ok(())
     })
 }
 
-/// Changes the retention period. The new number of hours must differ from the current one in the
-/// requested direction.
-fn change_retention(request: &Request<'_, '_>, is_longer: bool) -> OperationResult {
-    change(request, |stream| {
-        let hours = request.number("RetentionPeriodHours").unwrap_or_default();
-        let (least, max) = if is_longer {
-            (stream.retention_hours, RETENTION.1)
-        } else {
-            (RETENTION.0, stream.retention_hours)
-        };
-        if hours < least || hours > max {
-            return Err(invalid(format!(
-                "Requested retention period ({hours} hours) must be between {least} and {max} hours."
-            )));
+fn set_retention(
+    stream: &mut Stream,
+    hours: i32,
+    least: i64,
+    max: i64,
+) -> Result<(), KinesisError> {
+    if !(least..=max).contains(&hours.into()) {
+        return Err(invalid(format!(
+            "Requested retention period ({hours} hours) must be between {least} and {max} hours."
+        )));
+    }
+    stream.retention_hours = hours.into();
+    Ok(())
+}
+
+pub(super) fn retain_longer(
+    request: &Request<'_, '_>,
+    input: &IncreaseStreamRetentionPeriodInput,
+) -> OperationResult {
+    request.change(input, |stream| {
+        let current = stream.retention_hours;
+        set_retention(stream, input.retention_period_hours, current, RETENTION.1)
+    })
+}
+
+pub(super) fn retain_shorter(
+    request: &Request<'_, '_>,
+    input: &DecreaseStreamRetentionPeriodInput,
+) -> OperationResult {
+    request.change(input, |stream| {
+        let current = stream.retention_hours;
+        set_retention(stream, input.retention_period_hours, RETENTION.0, current)
+    })
+}
+
+pub(super) fn encrypt(
+    request: &Request<'_, '_>,
+    input: &StartStreamEncryptionInput,
+) -> OperationResult {
+    request.change(input, |stream| {
+        if input.encryption_type != "KMS" {
+            return Err(invalid("The only valid EncryptionType is KMS."));
         }
-        stream.retention_hours = hours;
+        stream.encryption_key = Some(input.key_id.clone());
         Ok(())
     })
 }
 
-pub(super) fn retain_longer(request: &Request<'_, '_>) -> OperationResult {
-    change_retention(request, true)
-}
-
-pub(super) fn retain_shorter(request: &Request<'_, '_>) -> OperationResult {
-    change_retention(request, false)
-}
-
-pub(super) fn encrypt(request: &Request<'_, '_>) -> OperationResult {
-    change(request, |stream| {
-        let key = request.required("KeyId")?;
-        if key.len() > KEY_ID_MAX_BYTES {
-            return Err(invalid(format!(
-                "KeyId has at most {KEY_ID_MAX_BYTES} characters."
-            )));
-        }
-        stream.encryption_key = Some(key.to_owned());
-        Ok(())
-    })
-}
-
-pub(super) fn decrypt(request: &Request<'_, '_>) -> OperationResult {
-    change(request, |stream| {
+pub(super) fn decrypt(
+    request: &Request<'_, '_>,
+    input: &StopStreamEncryptionInput,
+) -> OperationResult {
+    request.change(input, |stream| {
         stream.encryption_key = None;
         Ok(())
     })
@@ -429,19 +487,12 @@ pub(super) fn decrypt(request: &Request<'_, '_>) -> OperationResult {
 /// Changes the shard-level metrics that a stream reports as enabled.
 fn set_metrics(
     request: &Request<'_, '_>,
-    work: impl FnOnce(&mut BTreeSet<String>, BTreeSet<String>),
+    selector: StreamSelector<'_>,
+    work: impl FnOnce(&BTreeSet<String>) -> BTreeSet<String>,
 ) -> OperationResult {
-    let (id, mut stream) = request.stream()?;
-    let requested = request.input.get("ShardLevelMetrics");
-    let requested = requested.and_then(Value::as_array).into_iter().flatten();
-    let requested: Vec<&str> = requested.filter_map(Value::as_str).collect();
-    let known = METRICS.iter();
-    let known = known.filter(|metric| requested.contains(metric) || requested.contains(&"ALL"));
-    let before = stream.metrics.clone();
-    work(
-        &mut stream.metrics,
-        known.map(|metric| (*metric).to_owned()).collect(),
-    );
+    let (id, mut stream) = request.stream(selector)?;
+    let desired = work(&stream.metrics);
+    let before = std::mem::replace(&mut stream.metrics, desired);
     request.save(id, &stream)?;
     Ok(json!({
         "StreamName": stream.name,
@@ -451,74 +502,25 @@ fn set_metrics(
     }))
 }
 
-pub(super) fn monitor(request: &Request<'_, '_>) -> OperationResult {
-    set_metrics(request, |metrics, requested| metrics.extend(requested))
+fn expand_metrics(names: &[String]) -> BTreeSet<String> {
+    if names.iter().any(|name| name == "ALL") {
+        return METRICS.map(str::to_owned).into();
+    }
+    names.iter().cloned().collect()
 }
 
-pub(super) fn unmonitor(request: &Request<'_, '_>) -> OperationResult {
-    set_metrics(request, |metrics, requested| {
-        metrics.retain(|metric| !requested.contains(metric));
-    })
-}
-
-pub(super) fn add_tags(
+pub(super) fn monitor(
     request: &Request<'_, '_>,
-    tags: &mut BTreeMap<String, String>,
-) -> Result<(), KinesisError> {
-    let added = request.input.get("Tags").and_then(Value::as_object);
-    for (key, value) in added.into_iter().flatten() {
-        let value = value.as_str().unwrap_or_default();
-        if key.chars().count() > TAG_KEY_MAX_CHARS || value.chars().count() > TAG_VALUE_MAX_CHARS {
-            return Err(invalid(format!(
-                "The key of a tag has at most {TAG_KEY_MAX_CHARS} characters, and its value at most {TAG_VALUE_MAX_CHARS}."
-            )));
-        }
-        tags.insert(key.clone(), value.to_owned());
-    }
-    if tags.len() > TAGS_MAX {
-        Err(exceeded(format!("A resource has at most {TAGS_MAX} tags.")))
-    } else {
-        Ok(())
-    }
+    input: &EnableEnhancedMonitoringInput,
+) -> OperationResult {
+    let requested = expand_metrics(&input.shard_level_metrics);
+    set_metrics(request, input.into(), |current| current | &requested)
 }
 
-/// Returns the tags of the consumer that a request names, or else those of the stream.
-fn named_tags<'s>(
+pub(super) fn unmonitor(
     request: &Request<'_, '_>,
-    stream: &'s mut Stream,
-) -> Result<&'s mut BTreeMap<String, String>, KinesisError> {
-    if request
-        .text("ResourceARN")
-        .is_some_and(|arn| arn.split('/').nth(2).is_some())
-    {
-        let (name, _) = consumers::find_consumer(request, stream)?;
-        return Ok(stream.consumer_tags.entry(name).or_default());
-    }
-    Ok(&mut stream.tags)
-}
-
-pub(super) fn tag(request: &Request<'_, '_>) -> OperationResult {
-    change(request, |stream| {
-        add_tags(request, named_tags(request, stream)?)
-    })
-}
-
-pub(super) fn untag(request: &Request<'_, '_>) -> OperationResult {
-    change(request, |stream| {
-        let tags = named_tags(request, stream)?;
-        let keys = request.input.get("TagKeys").and_then(Value::as_array);
-        for key in keys.into_iter().flatten().filter_map(Value::as_str) {
-            tags.remove(key);
-        }
-        Ok(())
-    })
-}
-
-pub(super) fn tags(request: &Request<'_, '_>) -> OperationResult {
-    let (_, mut stream) = request.stream()?;
-    let tags = named_tags(request, &mut stream)?.iter();
-    let tags: Value = tags
-        .map(|(key, value)| json!({ "Key": key, "Value": value }))
-        .collect();
-    Ok(json!({ "Tags": tags, "HasMoreTags": false }))
+    input: &DisableEnhancedMonitoringInput,
+) -> OperationResult {
+    let requested = expand_metrics(&input.shard_level_metrics);
+    set_metrics(request, input.into(), |current| current - &requested)
 }

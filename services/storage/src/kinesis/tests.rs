@@ -15,7 +15,7 @@ on_both_engines!(operations, a_reader_misses_no_record_of_concurrent_writers);
 /// The cases share one database, because PostgreSQL takes seconds to start.
 async fn operations(database: &TestDatabase) {
     let store = database.open(&NodeEnv::system()).await;
-    let cases: [fn(&Server); 11] = [
+    let cases: [fn(&Server); 14] = [
         records_are_read_in_order_from_each_position,
         open_shards_have_every_key_once_after_each_change,
         a_closed_shard_ends_with_its_last_record_and_names_its_children,
@@ -24,6 +24,9 @@ async fn operations(database: &TestDatabase) {
         an_account_at_its_quota_can_delete_a_stream_and_write_again,
         a_deleted_stream_disappears_with_its_records,
         a_consumer_has_its_own_tags,
+        a_dry_run_checks_a_request_and_changes_nothing,
+        shards_are_filtered_by_the_time_when_they_were_open,
+        tags_and_consumers_are_listed_in_pages,
         the_size_limit_of_records_can_be_raised,
         a_batch_wakes_readers_and_counts_until_it_expires,
         no_operation_reaches_the_stream_of_another_account,
@@ -55,7 +58,7 @@ impl Server {
     fn new(store: Store) -> Self {
         let clock = Arc::new(ManualClock::new(1_700_000_000_123));
         Self {
-            streams: Arc::new(Streams::new(store, "r", "1", clock.clone())),
+            streams: Arc::new(Streams::new(store, "r", "123456789012", clock.clone())),
             clock,
             runtime: Handle::current(),
         }
@@ -92,7 +95,8 @@ impl Server {
     /// Returns the response, or the kind of the error.
     fn call_as(&self, owner: &str, operation: &str, input: &Value) -> Result<Value, String> {
         let (owner, body) = (Owner(Some(owner.to_owned())), input.to_string().into());
-        let responding = Arc::clone(&self.streams).respond(&owner, operation, body);
+        let responding =
+            Arc::clone(&self.streams).respond(&owner, operation, JsonInput::Text(body));
         let (status, text) = self.runtime.block_on(responding);
         let response: Value = match text.as_str() {
             "" => Value::Null,
@@ -111,7 +115,7 @@ impl Server {
     }
 
     fn iterator(&self, shard: u8, more: Value) -> String {
-        let mut input = json!({"StreamARN": "arn:aws:kinesis:r:1:stream/s", "ShardId": format!("shardId-00000000000{shard}")});
+        let mut input = json!({"StreamARN": "arn:aws:kinesis:r:123456789012:stream/s", "ShardId": format!("shardId-00000000000{shard}")});
         for (name, value) in more.as_object().unwrap() {
             input[name] = value.clone();
         }
@@ -225,24 +229,33 @@ fn a_closed_shard_ends_with_its_last_record_and_names_its_children(server: &Serv
 const REJECTED: &str = r#"
 ResourceInUseException CreateStream {"StreamName": "s"}
 ValidationException CreateStream {"StreamName": "a/b"}
-LimitExceededException CreateStream {"StreamName": "t", "ShardCount": 0}
+ValidationException CreateStream {"StreamName": "t", "ShardCount": 0}
+LimitExceededException CreateStream {"StreamName": "t", "ShardCount": 1001}
+SerializationException CreateStream {"StreamName": "t", "ShardCount": "2"}
+ValidationException CreateStream {"StreamName": "t", "StreamModeDetails": {"StreamMode": "on_demand"}}
+InvalidArgumentException CreateStream {"StreamName": "t", "RecordDistributionStrategy": "AUTO"}
+InvalidArgumentException StartStreamEncryption {"StreamName": "s", "EncryptionType": "NONE", "KeyId": "k"}
+InvalidArgumentException ListShards {"StreamName": "s", "ShardFilter": {"Type": "AT_TIMESTAMP"}}
 ResourceNotFoundException DescribeStream {"StreamName": "t"}
 InvalidArgumentException DescribeStream {}
-ResourceNotFoundException DescribeStream {"StreamARN": "arn:aws:kinesis:r/s/:1:stream/t"}
-ResourceNotFoundException DescribeStreamConsumer {"ConsumerARN": "arn:aws:kinesis:r:1:stream/s/consumer/c:1"}
+ResourceNotFoundException DescribeStream {"StreamARN": "arn:aws:kinesis:r/s/:123456789012:stream/t"}
+ResourceNotFoundException DescribeStreamConsumer {"ConsumerARN": "arn:aws:kinesis:r:123456789012:stream/s/consumer/c:1"}
 InvalidArgumentException GetRecords {"ShardIterator": "x"}
-InvalidArgumentException PutRecord {"StreamName": "s", "Data": "YQ==", "PartitionKey": ""}
-InvalidArgumentException PutRecords {"StreamName": "s", "Records": [1]}
+ValidationException PutRecord {"StreamName": "s", "Data": "YQ==", "PartitionKey": ""}
+InvalidArgumentException PutRecord {"StreamName": "s", "Data": "YQ=="}
+SerializationException PutRecord {"StreamName": "s", "Data": 1, "PartitionKey": "k"}
+SerializationException PutRecords {"StreamName": "s", "Records": [1]}
 ResourceInUseException DeleteStream {"StreamName": "s"}
 InvalidArgumentException IncreaseStreamRetentionPeriod {"StreamName": "s", "RetentionPeriodHours": 23}
-InvalidArgumentException SubscribeToShard {}
+ValidationException SubscribeToShard {}
 UnknownOperationException PutResourcePolicy {}
 "#;
 
 fn requests_are_rejected_as_by_aws(server: &Server) {
     let create = json!({"StreamName": "s", "Tags": {"a": "b"}});
     server.call("CreateStream", create).unwrap();
-    let consumer = json!({"StreamARN": "arn:aws:kinesis:r:1:stream/s", "ConsumerName": "c"});
+    let consumer =
+        json!({"StreamARN": "arn:aws:kinesis:r:123456789012:stream/s", "ConsumerName": "c"});
     let created = server.call("RegisterStreamConsumer", consumer.clone());
     let arn = created.unwrap()["Consumer"]["ConsumerARN"].clone();
     let described = server.call("DescribeStreamConsumer", json!({ "ConsumerARN": arn }));
@@ -250,7 +263,7 @@ fn requests_are_rejected_as_by_aws(server: &Server) {
         described.unwrap()["ConsumerDescription"]["ConsumerName"],
         "c"
     );
-    let large = "A".repeat((1 << 20) * 4 / 3 + 8);
+    let large = "AAAA".repeat((1 << 20) / 3 + 1);
     let rejected = REJECTED.trim().lines().map(|line| {
         let mut words = line.splitn(3, ' ');
         let mut word = || words.next().unwrap();
@@ -259,7 +272,7 @@ fn requests_are_rejected_as_by_aws(server: &Server) {
     let large = json!({"StreamName": "s", "Data": large, "PartitionKey": "k"});
     let long_tag = json!({"StreamName": "s", "Tags": {"a": "v".repeat(257)}});
     let more = [
-        ("InvalidArgumentException", "AddTagsToStream", long_tag),
+        ("ValidationException", "AddTagsToStream", long_tag),
         ("InvalidArgumentException", "PutRecord", large),
         ("ResourceInUseException", "RegisterStreamConsumer", consumer),
     ];
@@ -275,7 +288,8 @@ fn requests_are_rejected_as_by_aws(server: &Server) {
 fn each_event_of_a_subscription_has_the_position_of_the_next(server: &Server) {
     let create = json!({"StreamName": "s"});
     server.call("CreateStream", create).unwrap();
-    let consumer = json!({"StreamARN": "arn:aws:kinesis:r:1:stream/s", "ConsumerName": "c"});
+    let consumer =
+        json!({"StreamARN": "arn:aws:kinesis:r:123456789012:stream/s", "ConsumerName": "c"});
     let created = server.call("RegisterStreamConsumer", consumer).unwrap();
     let next = |position: Value| {
         let arn = &created["Consumer"]["ConsumerARN"];
@@ -326,16 +340,23 @@ fn no_operation_reaches_the_stream_of_another_account(server: &Server) {
     server.call("CreateStream", named.clone()).unwrap();
     server.put("YQ==", 0);
     let described = server.call("DescribeStream", named.clone());
+    let arn = "arn:aws:kinesis:r:123456789012:stream/s";
     let mut input = json!({
-        "StreamName": "s", "ShardId": "shardId-000000000000", "ShardIteratorType": "TRIM_HORIZON",
-        "Data": "YQ==", "PartitionKey": "k", "MaxRecordSizeInKiB": 2048, "TargetShardCount": 2,
+        "StreamName": "s", "StreamARN": arn, "ResourceARN": arn, "ShardId": "shardId-000000000000",
+        "ShardIteratorType": "TRIM_HORIZON", "StartingPosition": {"Type": "LATEST"},
+        "ConsumerName": "c", "ConsumerARN": format!("{arn}/consumer/c:1"),
+        "Data": "YQ==", "PartitionKey": "k", "Records": [{"Data": "YQ==", "PartitionKey": "k"}],
+        "MaxRecordSizeInKiB": 2048, "TargetShardCount": 2, "ScalingType": "UNIFORM_SCALING",
+        "ShardToSplit": "a", "NewStartingHashKey": "1", "ShardToMerge": "a", "AdjacentShardToMerge": "b",
+        "Tags": {"a": "b"}, "TagKeys": ["a"], "RetentionPeriodHours": 24, "ShardLevelMetrics": ["ALL"],
+        "EncryptionType": "KMS", "KeyId": "k", "StreamModeDetails": {"StreamMode": "ON_DEMAND"},
     });
     let iterator = server.call("GetShardIterator", input.clone()).unwrap();
     input["ShardIterator"] = iterator["ShardIterator"].clone();
 
     let has_no_stream = ["DescribeLimits", "ListStreams"];
     for (operation, _) in OPERATIONS {
-        if !has_no_stream.contains(&operation) {
+        if !has_no_stream.contains(operation) {
             let response = server.call_as(OWNER, operation, &input);
             assert_eq!(
                 response.unwrap_err(),
@@ -351,7 +372,8 @@ fn a_deleted_stream_disappears_with_its_records(server: &Server) {
     let named = json!({"StreamName": "s", "EnforceConsumerDeletion": true});
     server.call("CreateStream", named.clone()).unwrap();
     server.put("YQ==", 0);
-    let consumer = json!({"StreamARN": "arn:aws:kinesis:r:1:stream/s", "ConsumerName": "c"});
+    let consumer =
+        json!({"StreamARN": "arn:aws:kinesis:r:123456789012:stream/s", "ConsumerName": "c"});
     server.call("RegisterStreamConsumer", consumer).unwrap();
     server.call("DeleteStream", named.clone()).unwrap();
     let none = server.call("ListStreams", json!({})).unwrap();
@@ -370,7 +392,7 @@ fn a_consumer_has_its_own_tags(server: &Server) {
         "CreateStream",
         json!({ "StreamName": "t", "Tags": { "of": "stream" } }),
     );
-    let stream = json!("arn:aws:kinesis:r:1:stream/t");
+    let stream = json!("arn:aws:kinesis:r:123456789012:stream/t");
     let input = json!({ "StreamARN": stream, "ConsumerName": "c", "Tags": { "a": "1" } });
     let consumer = call("RegisterStreamConsumer", input)["Consumer"]["ConsumerARN"].clone();
     call(
@@ -390,13 +412,116 @@ fn a_consumer_has_its_own_tags(server: &Server) {
     assert_eq!(tags(&stream), json!([{ "Key": "of", "Value": "stream" }]));
 }
 
+fn a_dry_run_checks_a_request_and_changes_nothing(server: &Server) {
+    let create = json!({"StreamName": "s"});
+    server.call("CreateStream", create).unwrap();
+    let stream = "arn:aws:kinesis:r:123456789012:stream/s";
+    let consumer = json!({"StreamARN": stream, "ConsumerName": "c"});
+    let consumer = server.call("RegisterStreamConsumer", consumer).unwrap();
+    let iterator = server.iterator(0, json!({"ShardIteratorType": "LATEST"}));
+    let mut input = json!({
+        "DryRun": true, "StreamName": "s", "ShardIterator": iterator,
+        "Data": "YQ==", "PartitionKey": "k", "Records": [{"Data": "YQ==", "PartitionKey": "k"}],
+        "ShardId": "shardId-000000000000", "ShardIteratorType": "LATEST",
+        "ConsumerARN": consumer["Consumer"]["ConsumerARN"], "StartingPosition": {"Type": "LATEST"},
+    });
+
+    for (operation, _) in OPERATIONS {
+        let members = hearth_kinesis::input_shape(operation).unwrap().members();
+        if members.iter().any(|member| member.name == "DryRun") {
+            let error = server.call(operation, input.clone()).unwrap_err();
+            assert_eq!(error, "DryRunOperationException", "{operation}");
+        }
+    }
+    assert_eq!(server.rows("kinesis_records"), 0);
+    input["StreamName"] = "t".into();
+    let error = server.call("PutRecord", input).unwrap_err();
+    assert_eq!(error, "ResourceNotFoundException");
+}
+
+fn shards_are_filtered_by_the_time_when_they_were_open(server: &Server) {
+    let call = |operation: &str, input: Value| server.call(operation, input).unwrap();
+    call("CreateStream", json!({"StreamName": "s"}));
+    // Shard 0 becomes 1 and 2 at the second 10, and these become 3 at the second 20.
+    for count in [2, 1] {
+        server.clock.advance_ms(10_000);
+        let input =
+            json!({"StreamName": "s", "TargetShardCount": count, "ScalingType": "UNIFORM_SCALING"});
+        call("UpdateShardCount", input);
+    }
+    let list = |kind: &str, second: i64| {
+        let filter =
+            json!({"Type": kind, "Timestamp": 1_700_000_000 + second, "ShardId": shards::id(1)});
+        let mut input = json!({"StreamName": "s", "ShardFilter": filter, "MaxResults": 1});
+        let mut digits = String::new();
+        loop {
+            let page = call("ListShards", input);
+            digits.extend(
+                page["Shards"][0]["ShardId"]
+                    .as_str()
+                    .unwrap()
+                    .chars()
+                    .last(),
+            );
+            if page["NextToken"].is_null() {
+                return digits;
+            }
+            input = json!({"NextToken": page["NextToken"], "MaxResults": 1});
+        }
+    };
+
+    for (kind, second, expected) in [
+        ("FROM_TRIM_HORIZON", 0, "0123"),
+        ("AFTER_SHARD_ID", 0, "23"),
+        ("AT_LATEST", 0, "3"),
+        ("AT_TRIM_HORIZON", 0, "0"),
+        ("AT_TIMESTAMP", -100, "0"),
+        ("AT_TIMESTAMP", 15, "12"),
+        ("FROM_TIMESTAMP", 15, "123"),
+    ] {
+        assert_eq!(list(kind, second), expected, "{kind} {second}");
+    }
+    server.clock.advance_ms(24 * 3_600_000 - 5_000);
+    assert_eq!(list("AT_TRIM_HORIZON", 0), "12");
+    server.sweep();
+    assert_eq!(list("AT_TRIM_HORIZON", 0), "12");
+}
+
+fn tags_and_consumers_are_listed_in_pages(server: &Server) {
+    let call = |operation: &str, input: Value| server.call(operation, input).unwrap();
+    let stream = "arn:aws:kinesis:r:123456789012:stream/s";
+    call(
+        "CreateStream",
+        json!({"StreamName": "s", "Tags": {"a": "", "b": "", "c": ""}}),
+    );
+    let input = json!({"StreamName": "s", "ExclusiveStartTagKey": "a", "Limit": 1});
+    assert_eq!(
+        call("ListTagsForStream", input),
+        json!({"Tags": [{"Key": "b", "Value": ""}], "HasMoreTags": true})
+    );
+
+    for name in ["a", "b"] {
+        call(
+            "RegisterStreamConsumer",
+            json!({"StreamARN": stream, "ConsumerName": name}),
+        );
+    }
+    let mut input = json!({"StreamARN": stream, "MaxResults": 1});
+    for name in ["a", "b"] {
+        let page = call("ListStreamConsumers", input.clone());
+        assert_eq!(page["Consumers"][0]["ConsumerName"], name);
+        input["NextToken"] = page["NextToken"].clone();
+    }
+    assert_eq!(input["NextToken"], Value::Null);
+}
+
 fn the_size_limit_of_records_can_be_raised(server: &Server) {
     server
         .call("CreateStream", json!({ "StreamName": "t" }))
         .unwrap();
     let record = json!({ "StreamName": "t", "PartitionKey": "k", "Data": "A".repeat(2 << 20) });
     let resize = |size: u32| {
-        let input = json!({ "StreamName": "t", "MaxRecordSizeInKiB": size });
+        let input = json!({ "StreamARN": "arn:aws:kinesis:r:123456789012:stream/t", "MaxRecordSizeInKiB": size });
         server.call("UpdateMaxRecordSize", input)
     };
     server.call("PutRecord", record.clone()).unwrap_err();
@@ -412,9 +537,9 @@ fn a_batch_wakes_readers_and_counts_until_it_expires(server: &Server) {
     let iterator = server.iterator(0, json!({"ShardIteratorType": "LATEST"}));
     let readers = [
         json!({ "ShardIterator": iterator }),
-        json!({"ConsumerARN": "arn:aws:kinesis:r:1:stream/s/consumer/c:1"}),
+        json!({"ConsumerARN": "arn:aws:kinesis:r:123456789012:stream/s/consumer/c:1"}),
     ];
-    let topics = readers.map(|input| Streams::topic(input.to_string().as_bytes()).unwrap());
+    let topics = readers.map(|input| Streams::topic(input.as_object().unwrap()).unwrap());
     let watches = topics.map(|topic| server.streams.store.watch(&topic));
     let empty = server.usage()[MANAGEMENT];
     let records = vec![json!({"Data": "YQ==", "PartitionKey": "\0"}); 500];

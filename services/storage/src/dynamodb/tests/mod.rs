@@ -12,7 +12,7 @@ use hearth_node::clock::ManualClock;
 use serde_json::{Value, json};
 
 use super::Tables;
-use crate::json::{Backend as _, Owner};
+use crate::json::{Backend as _, JsonInput, Owner};
 use crate::store::testing::{ACCOUNT, REGION, TestDatabase, on_both_engines};
 use crate::store::{Store, params};
 
@@ -44,8 +44,11 @@ impl Server {
     }
 
     async fn send(&self, operation: &str, input: &Value) -> Result<Value, Value> {
-        let response =
-            Arc::clone(&self.tables).respond(&self.owner, operation, input.to_string().into());
+        let response = Arc::clone(&self.tables).respond(
+            &self.owner,
+            operation,
+            JsonInput::Text(input.to_string().into()),
+        );
         let (status, text) = response.await;
         assert!(!status.is_server_error(), "{operation} {input}: {text}");
         let body = serde_json::from_str(&text).unwrap();
