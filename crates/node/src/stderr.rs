@@ -11,6 +11,9 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 /// The maximum bytes of queued lines. This is enough for some seconds of a node that logs as much
 /// as it can. More lines are dropped and counted.
 const WAITING_MAX: usize = 4 * 1024 * 1024;
+/// The pause after a write. The lines of a busy node then share a write, and do not each wake the
+/// thread.
+const WRITE_PAUSE: Duration = Duration::from_millis(2);
 
 /// A queue of log lines that a background thread writes in order. Clones share the same queue.
 #[derive(Debug, Clone, Default)]
@@ -69,6 +72,8 @@ impl LogLineQueue {
             if dropped > 0 {
                 on_dropped(dropped);
             }
+            #[expect(clippy::disallowed_methods, reason = "the pause is the purpose")]
+            std::thread::sleep(WRITE_PAUSE);
         }
     }
 
@@ -92,11 +97,11 @@ impl LogLineQueue {
 /// log line.
 fn add(waiting: &mut Vec<u8>, line: &[u8]) {
     let end = line.len() - usize::from(line.ends_with(b"\n"));
-    for byte in &line[..end] {
-        match byte {
-            b'\n' => waiting.extend_from_slice(b"\\n"),
-            b'\r' => waiting.extend_from_slice(b"\\r"),
-            byte => waiting.push(*byte),
+    for part in line[..end].split_inclusive(|byte| matches!(byte, b'\n' | b'\r')) {
+        match part {
+            [text @ .., b'\n'] => waiting.extend([text, b"\\n"].concat()),
+            [text @ .., b'\r'] => waiting.extend([text, b"\\r"].concat()),
+            text => waiting.extend_from_slice(text),
         }
     }
     waiting.extend_from_slice(&line[end..]);
