@@ -109,7 +109,7 @@ fn address(app: &App, parts: &Parts) -> Result<s3::S3Target, ApiError> {
     s3::S3Target::from_request(parts, bucket.as_deref())
 }
 
-/// Serves a request to a website or an upload form. Returns `None` for all other requests.
+/// Serves an unsigned request to a website or an upload form. Returns `None` for all others.
 async fn browser_request(
     app: &Arc<App>,
     client: Client<'_>,
@@ -119,9 +119,7 @@ async fn browser_request(
     audit: &mut AuditRecord,
 ) -> Option<Response<Body>> {
     // Harmless: the request then takes the ordinary path, which parses it again and rejects it.
-    let address = address(app, head)
-        .ok()
-        .filter(|_| public::is_unsigned(head))?;
+    let address = address(app, head).ok()?;
     let bucket = &address.bucket;
     let is_website = bucket_host(app, head).is_some_and(|(_, is_website)| is_website);
     if is_website && head.method != Method::OPTIONS {
@@ -300,15 +298,16 @@ async fn forward_s3_request(
         && parts.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
         && body.is_end_stream();
     let request_info = services::request_info(request_id, &parts);
-    if let Some(mut response) = Box::pin(browser_request(
-        app,
-        client,
-        &parts,
-        &mut body,
-        &request_info,
-        audit,
-    ))
-    .await
+    if public::is_unsigned(&parts)
+        && let Some(mut response) = Box::pin(browser_request(
+            app,
+            client,
+            &parts,
+            &mut body,
+            &request_info,
+            audit,
+        ))
+        .await
     {
         if !body::drain(&mut body, client.slot).await {
             response

@@ -341,6 +341,23 @@ mod tests {
         assert_eq!(send(&storage, put, "right").await.0, 200);
     }
 
+    #[tokio::test]
+    async fn a_bucket_that_was_just_deleted_takes_no_object() {
+        let dir = tempfile::tempdir().unwrap();
+        let storage = open(dir.path()).await;
+        for (head, status) in [
+            (Request::put("/bucket"), 200),
+            (Request::put("/bucket/k"), 200),
+            (Request::delete("/bucket/k"), 204),
+            (Request::delete("/bucket"), 204),
+            (Request::put("/bucket/k"), 404),
+        ] {
+            let head = head.header("x-hearth-owner", "222222222222");
+            assert_eq!(send(&storage, head, "").await.0, status);
+        }
+        assert_eq!(storage.usage().await.unwrap(), BTreeMap::new());
+    }
+
     /// The gateway authorizes a request by its URL, so its content type must not make it an upload.
     #[tokio::test]
     async fn a_form_is_no_upload() {

@@ -4,10 +4,12 @@
 //! key. A change of the bucket takes its exclusive lock. So nothing that a write has read changes
 //! before its commit.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hearth_node::NodeEnv;
 use hearth_node::credentials::Vault;
+use parking_lot::Mutex;
 use s3s::S3Result;
 use tokio::sync::Notify;
 use tracing::warn;
@@ -78,6 +80,23 @@ pub(super) struct BucketStore {
     pub(super) region: String,
     /// The account that owns all buckets.
     pub(super) account: String,
+    recent_owners: Mutex<RecentOwners>,
+}
+
+/// The owners of the buckets that got an upload in the current second.
+#[derive(Debug, Default)]
+struct RecentOwners {
+    second: u64,
+    by_bucket: BTreeMap<String, String>,
+}
+
+impl RecentOwners {
+    fn at(&mut self, now_ms: u64) -> &mut BTreeMap<String, String> {
+        if std::mem::replace(&mut self.second, now_ms / 1_000) != self.second {
+            self.by_bucket.clear();
+        }
+        &mut self.by_bucket
+    }
 }
 
 /// The files whose rows a transaction deletes.
@@ -124,6 +143,7 @@ impl BucketStore {
             rules_changed: Notify::new(),
             region,
             account,
+            recent_owners: Mutex::default(),
         })
     }
 
@@ -137,10 +157,21 @@ impl BucketStore {
         self.node_env.random.uuid().replace('-', "")
     }
 
-    /// Returns an empty reservation for a new file in a bucket, which must exist.
+    /// Returns an empty reservation for a new file in a bucket. The bucket existed within the last
+    /// second, so the commit must check it again.
     pub(super) async fn reserve(self: &Arc<Self>, bucket: &str) -> S3Result<Reservation> {
+        let now_ms = self.node_env.clock.monotonic_ms();
+        let recent = self.recent_owners.lock().at(now_ms).get(bucket).cloned();
+        if let Some(owner) = recent.filter(|owner| named_owner().as_ref() == Some(owner)) {
+            return Ok(self.space.reserve(&owner));
+        }
+
         let owner = buckets::settle_owner(self, bucket).await?;
-        Ok(self.space.reserve(&owner.ok_or_else(buckets::no_bucket)?))
+        let owner = owner.ok_or_else(buckets::no_bucket)?;
+        let reservation = self.space.reserve(&owner);
+        let mut recent = self.recent_owners.lock();
+        recent.at(now_ms).insert(bucket.to_owned(), owner);
+        Ok(reservation)
     }
 
     /// Does the work on one snapshot. It may run several times.
