@@ -118,6 +118,11 @@ machine_tests() {
 }
 
 kubernetes_tests() {
+  if [ -n "${HEARTH_OLD-}" ]; then
+    mkdir "$SCRATCH/old"
+    HEARTH=$HEARTH_OLD SCRATCH=$SCRATCH/old package image
+    export OLD_IMAGE_FILE=$(echo "$SCRATCH"/old/*.oci.tar)
+  fi
   package image
   run scripts/as-root tests/k8s/cluster "$SCRATCH"/*.oci.tar "${DEADLINE[@]}" .venv/bin/python -m pytest -q -s "$(junit_option)" tests/k8s
 }

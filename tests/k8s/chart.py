@@ -106,8 +106,13 @@ class Release(Namespace):
         version = json.loads(run("kubectl", "version", "-o", "json").stdout)["serverVersion"]["gitVersion"]
         return self.helm("template", "hearth", CHART, *values(), "--skip-tests", "--kube-version", version).stdout
 
-    def install(self):
-        self.helm("install", "hearth", CHART, *values(), "--wait", "--timeout=10m")
+    def install(self, *options):
+        self.helm("install", "hearth", CHART, *values(), *options, "--wait", "--timeout=10m")
+        self.rolled_out()
+
+    def reset(self):
+        """Upgrades to the values of a new release."""
+        self.helm("upgrade", "hearth", CHART, "--reset-values", *values())
         self.rolled_out()
 
     def upgrade(self, round):
@@ -158,17 +163,21 @@ class Release(Namespace):
         }
         return {name: found[name] for name in ("hearth-root", "hearth-ca", "hearth-postgres-keys")}
 
-    @contextlib.contextmanager
-    def forwarded(self, target="service/hearth"):
-        """Forwards the port, as the notes say. Yields the environment variables of a client."""
+    def client_environment(self):
+        """Returns the environment variables of a client that uses the forwarded port."""
         root = {key: base64.b64decode(value).decode() for key, value in self.secrets()["hearth-root"].items()}
         env = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
-        env |= {
+        return env | {
             "AWS_ENDPOINT_URL": f"http://127.0.0.1:{PORT}",
             "AWS_DEFAULT_REGION": "us-east-1",
             "AWS_ACCESS_KEY_ID": root["access-key-id"],
             "AWS_SECRET_ACCESS_KEY": root["secret-access-key"],
         }
+
+    @contextlib.contextmanager
+    def forwarded(self, target="service/hearth"):
+        """Forwards the port, as the notes say. Yields the environment variables of a client."""
+        env = self.client_environment()
         command = ["kubectl", "-n", self.name, "port-forward", target, str(PORT)]
         with subprocess.Popen(command, stdout=subprocess.DEVNULL) as forward:
             try:

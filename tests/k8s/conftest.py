@@ -9,6 +9,11 @@ def pytest_sessionstart():
         pytest.exit(NEEDS + lacks, returncode=2)
 
 
+def pytest_collection_modifyitems(items):
+    """Tests without the shared release run first, so that a small cluster has room for their own."""
+    items.sort(key=lambda item: "release" in item.fixturenames)
+
+
 @pytest.fixture(scope="session")
 def release():
     """A release that all tests share. Each leaves it installed and ready."""
