@@ -36,9 +36,13 @@ fn members(service: Service, operation: &str) -> Option<(Option<&'static str>, &
 }
 
 /// Returns the purpose string under which a stream's ARN is encrypted. It includes the server's
-/// token, so that a client cannot attach the encrypted ARN to another token.
-fn purpose(token: &str) -> String {
-    format!("stream of the token {token}")
+/// token, so that a client cannot attach the encrypted ARN to another token. A page token is valid
+/// only for its operation: clients choose parts of it, which another one could read as a stream.
+fn purpose(operation: &str, token: &str) -> String {
+    match operation {
+        "GetShardIterator" | "GetRecords" => format!("stream of the token {token}"),
+        _ => format!("stream of the {operation} token {token}"),
+    }
 }
 
 /// Restores the server's token in a request, and returns the ARN of its stream. `None` if the
@@ -55,7 +59,7 @@ pub(super) fn unwrap(app: &dyn ProxyHost, call: &mut JsonCall) -> Result<Option<
     let sent = sent.trim_matches('"').to_owned();
     let (token, stream) = sent.rsplit_once('~').ok_or_else(expired)?;
     call.input.replace(member, token);
-    let stream = app.vault().open(&purpose(token), stream);
+    let stream = app.vault().open(&purpose(&call.operation, token), stream);
     let stream = stream.and_then(|stream| String::from_utf8(stream).ok());
     stream.map(Some).ok_or_else(expired)
 }
@@ -79,10 +83,10 @@ pub(super) async fn wrap(
     let body = body.to_bytes();
     let _memory = app.hold_memory(2 * body.len());
     let app = app.shared()?;
-    let stream = stream.to_owned();
+    let (operation, stream) = (operation.to_owned(), stream.to_owned());
     let bind = move |token: &str| {
         let (vault, random) = (app.vault(), &app.node_env().random);
-        let stream = vault.encrypt(&purpose(token), stream.as_bytes(), random)?;
+        let stream = vault.encrypt(&purpose(&operation, token), stream.as_bytes(), random)?;
         Some(format!("{token}~{stream}"))
     };
     let body = offload_if_large(body.len(), move || {

@@ -355,6 +355,30 @@ def test_an_iterator_belongs_to_its_stream(cluster):
     denied(list_shards, NextToken=root.list_shards(StreamName="other", MaxResults=1)["NextToken"])
 
 
+def test_a_token_is_valid_only_for_its_operation(cluster):
+    """A token is bound to the stream of its request, but its text may name another stream for another operation."""
+    stream = {"StreamARN": STREAM + "tokens"}
+    kinesis = user(cluster, "tokens", allow(["kinesis:*"], [STREAM + "tokens"]))("kinesis")
+    kinesis.create_stream(StreamName="tokens", ShardCount=2)
+    for name in ("a", "b"):
+        kinesis.register_stream_consumer(**stream, ConsumerName=name)
+    start = {"ShardId": "shardId-000000000000", "ShardIteratorType": "LATEST"}
+    tokens = {
+        "iterator": kinesis.get_shard_iterator(**stream, **start)["ShardIterator"],
+        "shards": kinesis.list_shards(**stream, MaxResults=1)["NextToken"],
+        "consumers": kinesis.list_stream_consumers(**stream, MaxResults=1)["NextToken"],
+    }
+    calls = {
+        "iterator": lambda token: kinesis.get_records(ShardIterator=token),
+        "shards": lambda token: kinesis.list_shards(NextToken=token),
+        "consumers": lambda token: kinesis.list_stream_consumers(**stream, NextToken=token),
+    }
+    for kind, call in calls.items():
+        call(tokens[kind])
+        for other in tokens.keys() - {kind}:
+            assert refused(call, token=tokens[other]).code == "ExpiredIteratorException", (kind, other)
+
+
 def test_sources_and_destinations_need_the_role(cluster):
     iam, functions, s3 = cluster.client(service="iam"), cluster.client(), bucket(cluster, "results")
     trust = policy({"Effect": "Allow", "Principal": {"Service": "lambda.amazonaws.com"}, "Action": "sts:AssumeRole"})

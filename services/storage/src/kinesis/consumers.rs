@@ -8,10 +8,14 @@ use serde_json::{Value, json};
 
 use super::records::time;
 use super::selector::{ConsumerSelector, StreamSelector};
-use super::{KinesisError, OperationResult, Request, Stream, exceeded, missing, page_size, tags};
+use super::{
+    KinesisError, OperationResult, Request, Stream, exceeded, invalid, missing, page_size, tags,
+};
 
 /// "You can register up to 20 consumers per data stream."
 const CONSUMERS_MAX: usize = 20;
+/// The start of a page token. It is not base64, so no consumer's name makes it a shard iterator.
+const TOKEN_PREFIX: &str = "after:";
 
 fn arn(stream: &Stream, name: &str, registered: i64) -> String {
     format!("{}/consumer/{name}:{}", stream.arn, registered / 1_000)
@@ -97,22 +101,25 @@ pub(super) fn describe(
     Ok(json!({ "ConsumerDescription": consumer }))
 }
 
-/// Lists consumers by name. A page token is the name of the last one.
+/// Lists consumers by name. A page token has the name of the last one.
 pub(super) fn list(request: &Request<'_, '_>, input: &ListStreamConsumersInput) -> OperationResult {
     let (_, stream) = request.stream(StreamSelector::from_arn(&input.stream_arn))?;
-    let after = input.next_token.as_ref();
+    let after = input.next_token.as_ref().map(|token| {
+        let name = token.strip_prefix(TOKEN_PREFIX);
+        name.ok_or_else(|| invalid("Invalid NextToken."))
+    });
+    let after = after.transpose()?;
     let consumers = stream.consumers.iter();
-    let mut rest = consumers.filter(|(name, _)| Some(*name) > after);
-    let page = rest
-        .by_ref()
-        .take(page_size(input.max_results, CONSUMERS_MAX));
-    let page: Vec<Value> = page
-        .map(|(name, registered)| describe_consumer(&stream, name, *registered))
-        .collect();
+    let mut rest = consumers.filter(|(name, _)| Some(name.as_str()) > after);
+    let size = page_size(input.max_results, CONSUMERS_MAX);
+    let page: Vec<_> = rest.by_ref().take(size).collect();
 
-    let mut response = json!({ "Consumers": page });
-    if let Some(last) = page.last().filter(|_| rest.next().is_some()) {
-        response["NextToken"] = last["ConsumerName"].clone();
+    let described = page.iter();
+    let described =
+        described.map(|(name, registered)| describe_consumer(&stream, name, **registered));
+    let mut response = json!({ "Consumers": described.collect::<Value>() });
+    if let Some((last, _)) = page.last().filter(|_| rest.next().is_some()) {
+        response["NextToken"] = format!("{TOKEN_PREFIX}{last}").into();
     }
     Ok(response)
 }
