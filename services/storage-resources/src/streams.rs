@@ -66,7 +66,8 @@ fn number(job: &ResourceJob<'_>, property: &str) -> Option<u64> {
 
 /// Creates a stream if it is new, and reconciles it.
 async fn stream(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
-    let name = job.id_or_name("Name", 128);
+    // The names of a member account get a prefix of 18 characters, and have at most 128 with it.
+    let name = job.id_or_name("Name", 110);
     if job.before.is_none() {
         let mut input = json!({ "StreamName": name });
         match (number(job, "ShardCount"), job.property("StreamModeDetails")) {

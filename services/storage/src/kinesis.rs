@@ -89,7 +89,7 @@ const HOUR_MS: i64 = 3_600_000;
 pub(crate) struct Streams {
     store: Store,
     clock: SharedClock,
-    region: String,
+    arn_prefix: String,
     account: String,
     /// Notified when a request has left records to delete.
     has_garbage: Notify,
@@ -266,7 +266,9 @@ struct Request<'a, 't> {
     tx: &'a Transaction<'t>,
     access: StreamAccess,
     owner: &'a Owner,
-    region: &'a str,
+    /// The start of the ARN of a stream as it is stored, up to its name.
+    arn_prefix: &'a str,
+    /// The id of the owner, for messages.
     account: &'a str,
     now: i64,
 }
@@ -394,7 +396,7 @@ impl Streams {
         Self {
             store,
             clock,
-            region: region.to_owned(),
+            arn_prefix: format!("arn:aws:kinesis:{region}:{account}:stream/"),
             account: account.to_owned(),
             has_garbage: Notify::new(),
         }
@@ -446,8 +448,11 @@ impl Streams {
                 tx,
                 access,
                 owner: &named_owner,
-                region: &streams.region,
-                account: &streams.account,
+                arn_prefix: &streams.arn_prefix,
+                account: match named_owner.account() {
+                    MANAGEMENT => &streams.account,
+                    member => member,
+                },
                 now: streams.now(),
             })?;
             Ok(match response {

@@ -108,7 +108,7 @@ pub(super) fn create(request: &Request<'_, '_>, input: &CreateStreamInput) -> Op
     };
     let mut stream = Stream {
         name: name.clone(),
-        arn: format!("arn:aws:kinesis:{}:{account}:stream/{name}", request.region),
+        arn: [request.arn_prefix, name].concat(),
         created: request.now,
         is_on_demand,
         retention_hours: RETENTION.0,

@@ -15,7 +15,8 @@ on_both_engines!(operations, a_reader_misses_no_record_of_concurrent_writers);
 /// The cases share one database, because PostgreSQL takes seconds to start.
 async fn operations(database: &TestDatabase) {
     let store = database.open(&NodeEnv::system()).await;
-    let cases: [fn(&Server); 14] = [
+    let cases: [fn(&Server); 15] = [
+        an_error_names_the_account_of_the_request,
         records_are_read_in_order_from_each_position,
         open_shards_have_every_key_once_after_each_change,
         a_closed_shard_ends_with_its_last_record_and_names_its_children,
@@ -366,6 +367,20 @@ fn no_operation_reaches_the_stream_of_another_account(server: &Server) {
         }
     }
     assert_eq!(server.call("DescribeStream", named), described);
+}
+
+fn an_error_names_the_account_of_the_request(server: &Server) {
+    let (owner, body) = (
+        Owner(Some(OWNER.to_owned())),
+        r#"{"StreamName":"acct-111111111111.s"}"#,
+    );
+    let streams = Arc::clone(&server.streams);
+    let responding = streams.respond(&owner, "DescribeStream", JsonInput::Text(body.into()));
+    let (_, text) = server.runtime.block_on(responding);
+    assert!(
+        text.contains("under account 111111111111 not found"),
+        "{text}"
+    );
 }
 
 fn a_deleted_stream_disappears_with_its_records(server: &Server) {
