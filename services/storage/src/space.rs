@@ -59,6 +59,8 @@ struct Inner {
 struct Ledger {
     /// The committed bytes. Those of other servers' writes are up to a second old.
     stored: BTreeMap<String, u64>,
+    /// The bytes that this server's commits have added since it started.
+    growth: BTreeMap<String, u64>,
     /// The bytes of the writes that are in progress.
     reserved: BTreeMap<String, u64>,
     /// The reserved bytes that the file system does not know yet.
@@ -164,14 +166,34 @@ impl Space {
         self.ledger().stored.clone()
     }
 
-    /// Replaces the committed bytes of all accounts.
-    pub(crate) fn set_stored(&self, stored: BTreeMap<String, u64>) {
-        self.ledger().stored = stored;
+    /// Returns the bytes that this server's commits have added to each account so far.
+    pub(crate) fn growth(&self) -> BTreeMap<String, u64> {
+        self.ledger().growth.clone()
+    }
+
+    /// Replaces the committed bytes of all accounts by those of a snapshot. `earlier` is the
+    /// [growth](Self::growth) before the snapshot, which may or may not have the commits after that.
+    pub(crate) fn set_stored(
+        &self,
+        mut stored: BTreeMap<String, u64>,
+        earlier: &BTreeMap<String, u64>,
+    ) {
+        let mut ledger = self.ledger();
+        let bytes = |all: &BTreeMap<String, u64>, owner| all.get(owner).copied().unwrap_or(0);
+        for (owner, growth) in &ledger.growth {
+            let read = bytes(&stored, owner);
+            let kept = bytes(&ledger.stored, owner).min(read + growth - bytes(earlier, owner));
+            if kept > read {
+                stored.insert(owner.clone(), kept);
+            }
+        }
+        ledger.stored = stored;
     }
 
     /// Adds the bytes of a commit, which are negative for a deletion.
     pub(crate) fn record(&self, owner: &str, bytes: i64) {
-        let stored = &mut self.ledger().stored;
+        let Ledger { stored, growth, .. } = &mut *self.ledger();
+        *growth.entry(owner.to_owned()).or_default() += bytes.max(0).unsigned_abs();
         let before = stored.get(owner).copied().unwrap_or(0);
         match before.saturating_add_signed(bytes) {
             0 => stored.remove(owner),
@@ -284,6 +306,19 @@ mod tests {
         assert_eq!(red[0].grow(1).unwrap_err(), SpaceError::Share);
         assert_eq!(space.check("blue", 160), Ok(()));
         assert!(matches!(space.check("blue", 201), Err(SpaceError::Disk(_))));
+    }
+
+    #[test]
+    fn a_commit_during_a_snapshot_counts_once() {
+        // The snapshot lacks the commit, has it, or has another server's write or deletion.
+        for (read, expected) in [(100, 110), (110, 110), (500, 500), (20, 30)] {
+            let space = with_free_bytes(u64::MAX);
+            space.record("red", 100);
+            let earlier = space.growth();
+            space.record("red", 10);
+            space.set_stored([("red".to_owned(), read)].into(), &earlier);
+            assert_eq!(space.usage()["red"], expected);
+        }
     }
 
     #[test]

@@ -429,7 +429,7 @@ impl Store {
 
     /// Reads the bytes of all accounts into the space's ledger.
     pub(crate) async fn refresh_usage(&self) -> Result<(), StoreError> {
-        let store = self.clone();
+        let (store, growth) = (self.clone(), self.0.space.growth());
         let read = blocking::run(move || {
             let read = |tx: &Transaction<'_>| {
                 if let Engine::Postgres(postgres) = &store.0.engine {
@@ -444,7 +444,7 @@ impl Store {
         if let Engine::Postgres(postgres) = &self.0.engine {
             postgres.set_stored_bytes(stored.values().sum());
         }
-        self.0.space.set_stored(stored);
+        self.0.space.set_stored(stored, &growth);
         Ok(())
     }
 
