@@ -45,17 +45,12 @@ impl StorageOptions {
 }
 
 #[derive(Debug)]
-struct InProcessStorage(Storage);
+struct InProcessService(Storage, hearth_storage::Service);
 
 #[async_trait]
-impl LocalStorage for InProcessStorage {
-    async fn call(&self, service: Service, request: Request<Body>) -> Response<Body> {
-        let service = match service {
-            Service::DynamoDb => hearth_storage::Service::DynamoDb,
-            Service::Kinesis => hearth_storage::Service::Kinesis,
-            _ => hearth_storage::Service::S3,
-        };
-        let response = self.0.call(service, request).await;
+impl LocalStorage for InProcessService {
+    async fn call(&self, request: Request<Body>) -> Response<Body> {
+        let response = self.0.call(self.1, request).await;
         response.map(Body::wrap)
     }
 }
@@ -67,8 +62,14 @@ pub(crate) fn connect(
     tls: &Tls,
 ) -> Result<(), OptionsError> {
     let (storage, region) = (&options.storage, &options.region);
-    if let Some(local) = storage.local.clone() {
-        clients.use_local_storage(Arc::new(InProcessStorage(local)));
+    if let Some(local) = &storage.local {
+        for (service, own) in [
+            (Service::S3, hearth_storage::Service::S3),
+            (Service::DynamoDb, hearth_storage::Service::DynamoDb),
+            (Service::Kinesis, hearth_storage::Service::Kinesis),
+        ] {
+            clients.use_local_storage(service, Arc::new(InProcessService(local.clone(), own)));
+        }
     } else if !storage.address.is_empty() {
         let tcp: SharedNet = Arc::new(StorageTcp);
         let scope = format!("{region}:{}", options.account_id);

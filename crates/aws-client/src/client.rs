@@ -365,9 +365,7 @@ impl Client {
         request: Request<Body>,
     ) -> Result<http::Response<Body>, ServiceError> {
         match &endpoint.storage {
-            Some(StorageTransport::Local(storage)) => {
-                Ok(storage.call(endpoint.service, request).await)
-            }
+            Some(StorageTransport::Local(storage)) => Ok(storage.call(request).await),
             Some(StorageTransport::Node(node)) => {
                 let owner = request.headers().get(OWNER).map(HeaderValue::as_bytes);
                 let owner = owner.and_then(|text| text.split(|byte| *byte == b':').next());

@@ -13,11 +13,11 @@ use crate::{Service, Services, StorageNodeClient, earlier_node};
 
 const SERVICES: [Service; 3] = [Service::S3, Service::DynamoDb, Service::Kinesis];
 
-/// The storage in this process.
+/// A service of the storage in this process.
 #[async_trait]
 pub trait LocalStorage: Debug + Send + Sync {
     /// Serves an authorized request. It needs no signature.
-    async fn call(&self, service: Service, request: Request<Body>) -> Response<Body>;
+    async fn call(&self, request: Request<Body>) -> Response<Body>;
 }
 
 #[derive(Clone, Debug)]
@@ -34,24 +34,24 @@ pub(crate) enum StorageTransport {
 pub struct ItemsRequest;
 
 impl Services {
-    /// Passes the requests for the storage services without an endpoint to `storage`.
-    pub fn use_local_storage(&mut self, storage: Arc<dyn LocalStorage>) {
-        self.use_storage(&StorageTransport::Local(storage));
+    /// Passes the requests for a service to `storage`, unless the service has an endpoint.
+    pub fn use_local_storage(&mut self, service: Service, storage: Arc<dyn LocalStorage>) {
+        self.use_storage(service, StorageTransport::Local(storage));
     }
 
     /// Sends the requests for the storage services without an endpoint to `node`, and holds them
     /// while it is down.
     pub fn use_storage_node(&mut self, node: StorageNodeClient) {
-        let node = HoldingClient::new(node, self.client.clock.clone());
-        self.use_storage(&StorageTransport::Node(Arc::new(node)));
+        let node = Arc::new(HoldingClient::new(node, self.client.clock.clone()));
+        for service in SERVICES {
+            self.use_storage(service, StorageTransport::Node(Arc::clone(&node)));
+        }
     }
 
-    fn use_storage(&mut self, transport: &StorageTransport) {
-        for service in SERVICES {
-            if !self.is_external(service) {
-                let endpoint = Endpoint::for_storage(service, transport.clone());
-                self.endpoints.push(endpoint);
-            }
+    fn use_storage(&mut self, service: Service, transport: StorageTransport) {
+        if !self.is_external(service) {
+            self.endpoints
+                .push(Endpoint::for_storage(service, transport));
         }
     }
 
