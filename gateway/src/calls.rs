@@ -163,8 +163,8 @@ fn audited_request(
 ) -> Option<Box<ApiCall>> {
     if service == "s3" {
         // Harmless: `forward` parses the request again and returns the error.
-        let target = s3::S3Target::from_request(parts, None).ok()?;
-        let mut call = audited_call(cx, service, &target.management_operation(&parts.method)?)?;
+        let target = s3::S3Target::from_request(&mut parts.clone()).ok()?;
+        let mut call = audited_call(cx, service, target.management_operation()?)?;
         call.parameters = serde_json::json!({ "bucketName": target.bucket });
         return Some(call);
     }
@@ -187,7 +187,7 @@ async fn forward(
         parts
             .headers
             .insert(CONTENT_SHA256, value.expect("a digest is ASCII"));
-        let address = s3::S3Target::from_request(&parts, None)?;
+        let address = s3::S3Target::from_request(&mut parts)?;
         let address = Box::pin(buckets::authorize(app, cx, address, &mut parts)).await?;
         let request = Request::from_parts(parts, Body::from(body));
         Box::pin(buckets::send(app, cx, &address, request)).await?

@@ -16,9 +16,7 @@ use hearth_aws_protocol::sigv4::{CONTENT_SHA256, StreamedBody, UNSIGNED_PAYLOAD}
 use hearth_core::hosts::{Host, ResourceKind};
 use hearth_core::names::host_name;
 use hearth_kit::{BodyLimit, Context, RequestInfo};
-use http::header::{
-    ACCESS_CONTROL_REQUEST_METHOD, CONNECTION, CONTENT_LENGTH, EXPECT, HeaderName, HeaderValue,
-};
+use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Either};
@@ -104,22 +102,29 @@ fn bucket_host(app: &App, parts: &Parts) -> Option<(String, bool)> {
         .then(|| (resource.id.to_owned(), is_website))
 }
 
-fn address(app: &App, parts: &Parts) -> Result<s3::S3Target, ApiError> {
+fn address(app: &App, parts: &Parts) -> Result<s3::S3Url, ApiError> {
     let bucket = bucket_host(app, parts).map(|(bucket, _)| bucket);
-    s3::S3Target::from_request(parts, bucket.as_deref())
+    s3::S3Url::from_request(parts, bucket.as_deref())
+}
+
+/// The head of a request to S3, with its parsed URL.
+struct S3Head {
+    parts: Parts,
+    url: s3::S3Url,
 }
 
 /// Serves an unsigned request to a website or an upload form. Returns `None` for all others.
 async fn browser_request(
     app: &Arc<App>,
     client: Client<'_>,
-    head: &Parts,
+    S3Head {
+        parts: head,
+        url: address,
+    }: &S3Head,
     body: &mut Incoming,
     request_info: &RequestInfo,
     audit: &mut AuditRecord,
 ) -> Option<Response<Body>> {
-    // Harmless: the request then takes the ordinary path, which parses it again and rejects it.
-    let address = address(app, head).ok()?;
     let bucket = &address.bucket;
     let is_website = bucket_host(app, head).is_some_and(|(_, is_website)| is_website);
     if is_website && head.method != Method::OPTIONS {
@@ -135,7 +140,7 @@ async fn browser_request(
             origin: &request_info.origin,
             key: &address.key,
         };
-        return Some(website::serve(app, cx, request, &address, head).await);
+        return Some(website::serve(app, cx, request, address, head).await);
     }
     let boundary = form::boundary(head).filter(|_| address.key.is_empty())?;
     audit.operation = Some("PostObject");
@@ -174,7 +179,7 @@ pub(super) async fn handle(
         mut protocol,
     } = target;
     (audit.service, audit.operation) = (name, Some(OPERATION));
-    let reads_bucket = service == Service::S3 && is_bucket_read(app, &parts);
+    let mut reads_bucket = false;
     let passed = if service == Service::S3 && is_control_request(&parts) {
         protocol = UnmodeledService::named(&parts, name);
         Box::pin(serve_s3_control(
@@ -182,7 +187,15 @@ pub(super) async fn handle(
         ))
         .await
     } else if service == Service::S3 {
-        forward_s3_request(app, client, parts, body, request_id, audit).await
+        match address(app, &parts) {
+            Ok(url) => {
+                let is_read = matches!(parts.method, Method::GET | Method::HEAD);
+                reads_bucket = is_read && !url.bucket.is_empty() && url.key.is_empty();
+                let head = S3Head { parts, url };
+                forward_s3_request(app, client, head, body, request_id, audit).await
+            }
+            Err(error) => Err(Box::pin(reject_unread(error, client, &parts, &mut body)).await),
+        }
     } else {
         let limit = || Ok(BodyLimit::new(JSON_MAX_BYTES));
         match signed::read(app, name, client, &parts, &mut body, limit).await {
@@ -217,13 +230,6 @@ pub(super) async fn handle(
         add_bucket_region(&mut handled.response, &app.options.region);
     }
     handled
-}
-
-/// Whether a request to S3 reads a bucket itself, as `HeadBucket` and `ListObjects` do.
-fn is_bucket_read(app: &App, parts: &Parts) -> bool {
-    matches!(parts.method, Method::GET | Method::HEAD)
-        && address(app, parts)
-            .is_ok_and(|target| !target.bucket.is_empty() && target.key.is_empty())
 }
 
 /// Adds the bucket's region, unless the server has named it. Rejections have it too, because tools
@@ -283,26 +289,32 @@ fn reject(error: ApiError, must_close: bool) -> SignedRequestRejection {
     SignedRequestRejection { error, must_close }
 }
 
+/// Rejects a request whose body has not been read.
+async fn reject_unread(
+    error: ApiError,
+    client: Client<'_>,
+    parts: &Parts,
+    body: &mut Incoming,
+) -> SignedRequestRejection {
+    let is_read = !parts.headers.contains_key(EXPECT) && body::drain(body, client.slot).await;
+    reject(error, !is_read)
+}
+
 /// Forwards a request to S3 while its body arrives.
 async fn forward_s3_request(
     app: &Arc<App>,
     client: Client<'_>,
-    mut parts: Parts,
+    head: S3Head,
     mut body: Incoming,
     request_id: &str,
     audit: &mut AuditRecord,
 ) -> Result<Response<Body>, SignedRequestRejection> {
-    let expects_continue = parts.headers.contains_key(EXPECT);
-    // A CORS preflight needs no signature, because browsers cannot sign it.
-    let is_preflight = parts.method == Method::OPTIONS
-        && parts.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
-        && body.is_end_stream();
-    let request_info = services::request_info(request_id, &parts);
-    if public::is_unsigned(&parts)
+    let request_info = services::request_info(request_id, &head.parts);
+    if public::is_unsigned(&head.parts)
         && let Some(mut response) = Box::pin(browser_request(
             app,
             client,
-            &parts,
+            &head,
             &mut body,
             &request_info,
             audit,
@@ -316,17 +328,27 @@ async fn forward_s3_request(
         }
         return Ok(response);
     }
-    let prepared = prepare(app, client, is_preflight, &mut parts, request_info, audit).await;
-    let (streamed, authorized) = match prepared {
+    let S3Head { mut parts, url } = head;
+    // A CORS preflight needs no signature, because browsers cannot sign it.
+    if parts.method == Method::OPTIONS {
+        let must_close = !body.is_end_stream();
+        let responding =
+            async { buckets::preflight(&**app, &url.resolve(&mut parts)?, parts).await };
+        return Box::pin(responding)
+            .await
+            .map_err(|error| reject(error, must_close));
+    }
+
+    let prepared = prepare(app, client, url, &mut parts, request_info, audit).await;
+    let (streamed, cx, target) = match prepared {
         Ok(prepared) => prepared,
-        Err(error) => {
-            let is_read = !expects_continue && body::drain(&mut body, client.slot).await;
-            return Err(reject(error, !is_read));
-        }
+        Err(error) => return Err(Box::pin(reject_unread(error, client, &parts, &mut body)).await),
     };
     let chunks = start_upload(streamed, &mut parts).map_err(|error| reject(error, true))?;
     let length = parts.headers.get(CONTENT_LENGTH);
-    let is_empty_upload = chunks.is_some() && length.is_some_and(|length| length == "0");
+    let is_empty_upload = target.operation.is_upload()
+        && chunks.is_some()
+        && length.is_some_and(|length| length == "0");
     let outcome = Arc::new(BodyOutcome::default());
     let has_body = !body.is_end_stream();
     let passed = ForwardedBody {
@@ -334,10 +356,7 @@ async fn forward_s3_request(
         chunks,
         rest: Bytes::new(),
         outcome: Arc::clone(&outcome),
-        is_authorized: authorized
-            .as_ref()
-            .filter(|_| has_body)
-            .map(|(_, target)| target.validity(Arc::<App>::clone(app))),
+        is_authorized: has_body.then(|| target.validity(Arc::<App>::clone(app))),
     };
     let reply = async {
         let mut passed = passed;
@@ -349,49 +368,42 @@ async fn forward_s3_request(
             }
         }
         let request = Request::from_parts(parts, Body::wrap(passed));
-        match authorized {
-            Some((cx, address)) => Box::pin(buckets::send(&**app, &cx, &address, request)).await,
-            None => proxy::forward(&**app, Service::S3, request).await,
-        }
+        Box::pin(buckets::send(&**app, &cx, &target, request)).await
     };
     let reply = reply.await;
     // The server only knows that the body was cut off.
     let reply = outcome.error.lock().take().map_or(reply, Err);
-    reply.map_err(|error| reject(error, !outcome.is_read.load(Ordering::Relaxed)))
+    let must_close = has_body && !outcome.is_read.load(Ordering::Relaxed);
+    reply.map_err(|error| reject(error, must_close))
 }
 
-/// Checks the caller and the permissions, and rewrites the URL for the server. A browser's
-/// preflight request has no caller.
+/// Checks the caller and the permissions, and rewrites the head to its canonical form.
 async fn prepare(
     app: &Arc<App>,
     client: Client<'_>,
-    is_preflight: bool,
+    url: s3::S3Url,
     parts: &mut Parts,
     request: RequestInfo,
     audit: &mut AuditRecord,
-) -> Result<(StreamedBody, Option<(Context, AuthorizedS3Target)>), ApiError> {
-    let mut address = address(app, parts)?;
-    if is_preflight {
-        address.canonicalize(parts)?;
-        return Ok((StreamedBody::Plain(UNSIGNED_PAYLOAD.to_owned()), None));
-    }
+) -> Result<(StreamedBody, Context, AuthorizedS3Target), ApiError> {
     if public::is_unsigned(parts) {
         let visitor = AnonymousClient {
             source: client.source,
             head: parts,
-            bucket: &address.bucket,
+            bucket: &url.bucket,
         };
-        let cx = visitor.context(app, request).await?;
-        let address = buckets::authorize(&**app, &cx, address, parts).await?;
+        let cx = Box::pin(visitor.context(app, request)).await?;
+        let address = Box::pin(buckets::authorize(&**app, &cx, url.resolve(parts)?, parts)).await?;
         client.admit(app, cx.account())?;
         return Ok((
             StreamedBody::Plain(UNSIGNED_PAYLOAD.to_owned()),
-            Some((cx, address)),
+            cx,
+            address,
         ));
     }
     let old = app
         .auth
-        .verify_presigned(parts, &address.sent_path, app.unix_ms());
+        .verify_presigned(parts, &url.sent_path, app.unix_ms());
     let claimed = old.unwrap_or_else(|| app.auth.begin("s3", parts, app.unix_ms()))?;
     let access_key_id = claimed.access_key_id().to_owned();
     let (mut caller, streamed) = claimed.streamed(parts)?;
@@ -403,18 +415,19 @@ async fn prepare(
     let _admission = app.admit_request(&caller, 0).await?;
     let mut cx = platform::context(app, &caller, request);
     audit.observe(app, &mut cx, parts);
-    if let Some(operation) = address.management_operation(&parts.method) {
+    let address = url.resolve(parts)?;
+    if let Some(operation) = address.management_operation() {
         audit.begin_call(
             &Signer {
                 caller,
                 access_key_id,
             },
-            &operation,
+            operation,
             parts,
         );
         if let Some(call) = audit.call.as_mut().filter(|_| !address.bucket.is_empty()) {
             call.parameters = serde_json::json!({ "bucketName": address.bucket });
-            if !address.creates_bucket(&parts.method) {
+            if address.operation != s3::S3Operation::CreateBucket {
                 // Harmless: authorization repeats the lookup and returns its error.
                 call.bucket_owner = proxy::bucket_owners::find(&**app, &address.bucket)
                     .await
@@ -423,7 +436,7 @@ async fn prepare(
         }
     }
     let address = buckets::authorize(&**app, &cx, address, parts).await?;
-    Ok((streamed, Some((cx, address))))
+    Ok((streamed, cx, address))
 }
 
 /// Rewrites the head for the body that the server gets. Returns the decoder of a chunked body.

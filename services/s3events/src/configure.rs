@@ -17,14 +17,6 @@ const SKIPS_TARGETS: &str = "x-amz-skip-destination-validation";
 /// The header with the account that a client expects to own the bucket.
 const EXPECTED_OWNER: &str = "x-amz-expected-bucket-owner";
 
-/// Whether a request is for the configuration of a bucket's events.
-pub fn is_configuration(head: &Parts, key: &str) -> bool {
-    let query = head.uri.query().unwrap_or_default();
-    let mut names = query.split('&').filter_map(|pair| pair.split('=').next());
-    let is_method = matches!(head.method, Method::GET | Method::PUT);
-    key.is_empty() && is_method && names.any(|name| name == "notification")
-}
-
 /// Handles a request for the configuration of a bucket's events.
 pub async fn configure(cx: &Context, head: &Parts, bucket: &str, body: &[u8]) -> Response<Bytes> {
     let region = match region(cx, head, bucket).await {

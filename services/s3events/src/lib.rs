@@ -31,7 +31,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub use change::FormUpload;
-pub use configure::{configure, is_configuration};
+pub use configure::configure;
 pub use follow::TrackedRequest;
 use hearth_aws_protocol::model::Model;
 use hearth_kit::{Context, Service};

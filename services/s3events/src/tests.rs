@@ -12,7 +12,7 @@ use http::{Method, Request, Response, StatusCode};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::{TrackedRequest, configure, is_configuration, policy_of, report, service};
+use crate::{TrackedRequest, configure, policy_of, report, service};
 
 /// The inputs that targets received.
 type RecordedInputs = &'static Mutex<Vec<Value>>;
@@ -101,7 +101,7 @@ impl TestEnv {
         let location = head.uri.path().trim_start_matches('/').to_owned();
         let (bucket, key) = location.split_once('/').unwrap_or((&location, ""));
         let body = Bytes::from(body.to_owned());
-        if is_configuration(&head, key) {
+        if head.uri.query() == Some("notification") {
             return run(configure(&cx, &head, bucket, &body));
         }
         let response = |head, body| s3("s3", Request::from_parts(head, body));

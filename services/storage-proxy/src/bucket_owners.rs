@@ -6,13 +6,12 @@ use hearth_aws_protocol::{ApiError, ErrorCode};
 use hearth_core::ids::AccountId;
 use hearth_kit::Context;
 use hearth_s3events::BucketOwner;
-use http::header::{CONTENT_TYPE, HeaderValue};
+use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 
 use super::lookup::{fetch, s3_request};
-use super::s3::{Object, S3Target};
-use super::s3_actions::OF_BUCKETS;
+use super::s3::{S3Operation, S3Target};
 use super::xml::Element;
 use super::{encoded, is_member};
 use crate::ProxyHost;
@@ -25,16 +24,29 @@ const MANAGEMENT_BUCKETS_MAX: usize = 10_000;
 /// The page size in which the server's buckets are read.
 const LISTED_AT_ONCE: usize = 500;
 const PAGES_MAX: usize = 1_000;
+const EXPECTED_OWNER: HeaderName = HeaderName::from_static("x-amz-expected-bucket-owner");
+const EXPECTED_SOURCE_OWNER: HeaderName =
+    HeaderName::from_static("x-amz-source-expected-bucket-owner");
 
 fn denied() -> ApiError {
     ApiError::access_denied("Access Denied")
 }
 
+pub fn no_such_bucket() -> ApiError {
+    let code = ErrorCode::new("NoSuchBucket", 404);
+    ApiError::new(code, "The specified bucket does not exist")
+}
+
 /// Returns the owner of a bucket as this gateway knows it.
 pub async fn find(app: &dyn ProxyHost, bucket: &str) -> Result<AccountId, ApiError> {
+    if let Some(owner) =
+        BucketOwner::in_mirror(app.mirror(), bucket).filter(|_| app.mirror().is_complete())
+    {
+        return Ok(owner);
+    }
     let root = app.management_account();
     let cx = app.anonymous_context(root.clone())?;
-    let owner = BucketOwner::find(&cx, bucket).await?;
+    let owner = Box::pin(BucketOwner::find(&cx, bucket)).await?;
     Ok(owner.unwrap_or_else(|| root.clone()))
 }
 
@@ -52,10 +64,7 @@ pub(super) async fn find_for(
     let owner = match BucketOwner::find(cx, bucket).await? {
         Some(owner) => owner,
         None if cx.account() == root => root.clone(),
-        None if !exists(app, bucket).await? => {
-            let code = ErrorCode::new("NoSuchBucket", 404);
-            return Err(ApiError::new(code, "The specified bucket does not exist"));
-        }
+        None if !exists(app, bucket).await? => return Err(no_such_bucket()),
         // The bucket may have been created through another gateway a moment ago.
         None => match BucketOwner::read(cx, bucket).await? {
             Some(_) => {
@@ -92,10 +101,8 @@ pub(crate) async fn require_own(
     app: &dyn ProxyHost,
     cx: &Context,
     target: &S3Target,
-    head: &Parts,
 ) -> Result<(), ApiError> {
-    let source = Object::from_copy_source(&head.headers)?.map(|source| source.bucket);
-    for bucket in source.iter().chain([&target.bucket]) {
+    for bucket in target.buckets() {
         if find(app, bucket).await? != *cx.account() {
             return Err(denied());
         }
@@ -109,10 +116,10 @@ pub(crate) async fn check_expected(
     target: &S3Target,
     head: &mut Parts,
 ) -> Result<(), ApiError> {
-    let source = Object::from_copy_source(&head.headers)?.map(|source| source.bucket);
+    let source = target.source.as_ref().map(|source| &source.bucket);
     for (name, bucket) in [
-        ("x-amz-expected-bucket-owner", Some(&target.bucket)),
-        ("x-amz-source-expected-bucket-owner", source.as_ref()),
+        (EXPECTED_OWNER, Some(&target.bucket)),
+        (EXPECTED_SOURCE_OWNER, source),
     ] {
         let (Some(expected), Some(bucket)) = (head.headers.remove(name), bucket) else {
             continue;
@@ -146,24 +153,17 @@ pub(crate) async fn begin_change<'a>(
     app: &dyn ProxyHost,
     cx: &Context,
     target: &'a S3Target,
-    method: &Method,
 ) -> Result<Option<BucketChange<'a>>, ApiError> {
-    let mut subresources = OF_BUCKETS.iter().map(|subresource| subresource.0);
-    let is_whole_bucket =
-        target.key.is_empty() && !subresources.any(|name| target.parameter(name).is_some());
-    if !is_whole_bucket && !target.creates_bucket(method) {
-        return Ok(None);
-    }
     let bucket = target.bucket.as_str();
-    let owner = match *method {
-        Method::DELETE => cx.in_account(&find(app, bucket).await?),
-        Method::PUT if claim(app, cx, bucket).await? => cx.clone(),
+    let owner = match target.operation {
+        S3Operation::DeleteBucket => cx.in_account(&find(app, bucket).await?),
+        S3Operation::CreateBucket if claim(app, cx, bucket).await? => cx.clone(),
         _ => return Ok(None),
     };
     Ok(Some(BucketChange {
         owner,
         bucket,
-        is_creation: method == Method::PUT,
+        is_creation: target.operation == S3Operation::CreateBucket,
     }))
 }
 

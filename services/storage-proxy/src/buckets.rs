@@ -1,5 +1,5 @@
-//! Forwards requests to the external S3 server, and delivers the bucket events that they cause. The
-//! rules for events are in `services/s3events`.
+//! The path of a request to S3: authorizes it, passes it on, and delivers the bucket events that it
+//! causes. The rules for events are in `services/s3events`.
 
 use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
@@ -15,16 +15,18 @@ use hearth_aws_protocol::{ApiError, ErrorCode, codes};
 use hearth_core::ids::AccountId;
 use hearth_core::policy::Policy;
 use hearth_kit::Context;
-use hearth_s3events::{FormUpload, TrackedRequest, configure, is_configuration};
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, TRANSFER_ENCODING};
+use hearth_s3events::{FormUpload, TrackedRequest, configure};
+use http::header::{
+    CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, ORIGIN, TRANSFER_ENCODING,
+};
 use http::request::Parts;
-use http::{Method, Request, Response};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use tokio::sync::oneshot;
 use tracing::error;
 
 use crate::ProxyHost;
-use crate::s3::{Object, PermissionDocument, S3Target, encoded_key};
+use crate::s3::{S3Operation, S3Target, encoded_key};
 use crate::xml::{Element, malformed, partial_escape};
 use crate::{
     PolicyWork, RequiredPermission, bucket_owners, bucket_tags, keys, lookup, public_access,
@@ -44,8 +46,9 @@ const XML_TAGS_MAX: usize = 50_000;
 const CONTENT_MD5: &str = "content-md5";
 
 /// The target bucket and key of a request whose head is canonical and authorized.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Deref)]
 pub struct AuthorizedS3Target {
+    #[deref]
     address: S3Target,
     /// The bucket's owner at that time.
     owner: AccountId,
@@ -63,31 +66,41 @@ impl AuthorizedS3Target {
 
 pub type ValidityFn = Box<dyn Fn() -> bool + Send + Sync>;
 
-/// Rewrites the head of a request to its canonical form, and authorizes it. If the permissions
-/// depend on the body, [`send`] checks them.
+/// Authorizes a request. If the permissions depend on the body, [`send`] checks them.
 pub async fn authorize(
     app: &dyn ProxyHost,
     cx: &Context,
-    mut address: S3Target,
+    address: S3Target,
     head: &mut Parts,
 ) -> Result<AuthorizedS3Target, ApiError> {
-    address.canonicalize(head)?;
     let owner = bucket_owners::find(app, &address.bucket).await?;
-    let needed = match address.document(&head.method) {
-        Some(_) => address
-            .validate_operation(&head.method)
-            .map(|()| Vec::new()),
-        None => address.required_permissions(head),
+    let needed = match address.required_permissions(&head.headers) {
+        _ if address.has_permission_document() => Vec::new(),
+        Ok(needed) => needed,
+        // The root of the management account gets the server's own error for invalid tags, but
+        // not in the buckets of other accounts.
+        Err(error) => {
+            crate::unless_owner(
+                Box::pin(has_conditions(app, cx, &address)).await?,
+                Err(error),
+            )?;
+            Box::pin(bucket_owners::require_own(app, cx, &address)).await?;
+            Vec::new()
+        }
     };
-    // The root of the management account may send requests whose permissions are not known, but
-    // not for the buckets of other accounts.
-    let is_restricted = has_conditions(app, cx, &address, head).await?;
-    let is_unchecked = !is_restricted && !needed.as_ref().is_ok_and(|all| !all.is_empty());
-    let needed = crate::unless_owner(is_restricted, needed)?;
-    if is_unchecked && address.document(&head.method).is_none() {
-        bucket_owners::require_own(app, cx, &address, head).await?;
-    }
-    let by_acl = crate::authorize_part(app, cx, needed, &mut PolicyWork::default()).await?;
+    let by_acl = match crate::authorize_part(app, cx, needed, &mut PolicyWork::default()).await {
+        Ok(by_acl) => by_acl,
+        Err(error) if error.code() == codes::ACCESS_DENIED && address.operation.is_download() => {
+            let needed = address.required_permissions(&head.headers)?;
+            let is_missing = Box::pin(is_visibly_missing(app, cx, &address, &needed)).await?;
+            if !is_missing {
+                return Err(error);
+            }
+            bucket_owners::check_expected(app, &address, head).await?;
+            return Err(no_such_key());
+        }
+        Err(error) => return Err(error),
+    };
     bucket_owners::check_expected(app, &address, head).await?;
     Ok(AuthorizedS3Target {
         address,
@@ -96,19 +109,41 @@ pub async fn authorize(
     })
 }
 
+fn no_such_key() -> ApiError {
+    let code = ErrorCode::new("NoSuchKey", 404);
+    ApiError::new(code, "The specified key does not exist.")
+}
+
+/// Whether the object of a denied download does not exist, and the caller may know that.
+async fn is_visibly_missing(
+    app: &dyn ProxyHost,
+    cx: &Context,
+    address: &S3Target,
+    needed: &[RequiredPermission],
+) -> Result<bool, ApiError> {
+    let object = address.object();
+    for one in needed {
+        if object.version.is_some() || crate::is_forbidden(app, cx, one).await? {
+            return Ok(false);
+        }
+    }
+    match crate::authorize(app, cx, vec![object.needed_to_list()]).await {
+        Err(error) if error.code() == codes::ACCESS_DENIED => return Ok(false),
+        other => other?,
+    }
+    Ok(lookup::s3_head(app, &object).await?.status == StatusCode::NOT_FOUND)
+}
+
 /// Whether the caller's access to the buckets that a request names is restricted.
 async fn has_conditions(
     app: &dyn ProxyHost,
     cx: &Context,
     target: &S3Target,
-    head: &Parts,
 ) -> Result<bool, ApiError> {
     if crate::has_conditions(app, cx) {
         return Ok(true);
     }
-
-    let source = Object::from_copy_source(&head.headers)?.map(|source| source.bucket);
-    for bucket in source.iter().chain([&target.bucket]) {
+    for bucket in target.buckets() {
         let policy = hearth_s3events::policy_of(cx, bucket).await?;
         if policy.is_some_and(|policy| policy.has_deny()) {
             return Ok(true);
@@ -117,79 +152,175 @@ async fn has_conditions(
     Ok(false)
 }
 
-/// Sends a request to the S3 server. If it causes bucket events, this returns only after they have
+/// Executes an authorized request. If it causes bucket events, this returns only after they have
 /// been delivered to their targets or queued in the message log.
 pub async fn send(
     app: &dyn ProxyHost,
     cx: &Context,
-    AuthorizedS3Target {
-        address, by_acl, ..
-    }: &AuthorizedS3Target,
+    target: &AuthorizedS3Target,
     request: Request<Body>,
 ) -> Result<Response<Body>, ApiError> {
     let (mut head, mut body) = request.into_parts();
-    let is_write = matches!(head.method, Method::PUT | Method::DELETE);
-    let _change = (is_write && address.key.is_empty()).then(|| lookup::CacheInvalidationGuard(app));
-    if head.method == Method::PUT && address.key.is_empty() && address.parameter("policy").is_some()
-    {
-        let (text, bucket) = (
-            read_request_document(app, &head.headers, body).await?,
-            &address.bucket,
-        );
-        let arn = format!("arn:aws:s3:::{bucket}");
-        // Harmless: `TrackedRequest` rejects a malformed policy later.
-        if let Ok(policy) = Policy::parse_bucket(&String::from_utf8_lossy(&text), &arn) {
-            public_access::check(app, bucket, &policy, public_access::BLOCK_POLICY).await?;
+    let (address, operation) = (&target.address, target.operation);
+    let is_pending = !operation.is_upload() && !http_body::Body::is_end_stream(&body);
+    if is_pending && operation.has_document() && !address.has_permission_document() {
+        return Box::pin(send_with_document(app, cx, address, head, body)).await;
+    }
+    if is_pending && !operation.has_document() {
+        // A server might wait for this body, and read the object long after its authorization.
+        let unsigned = HeaderValue::from_static(UNSIGNED_PAYLOAD);
+        head.headers.insert(CONTENT_SHA256, unsigned);
+        head.headers.insert(CONTENT_LENGTH, 0.into());
+        body = Body::from("");
+    }
+
+    let response = execute(app, cx, target, Request::from_parts(head, body)).await?;
+    if response.status() == StatusCode::NOT_FOUND {
+        Box::pin(hide_missing_key(app, cx, address)).await?;
+    }
+    Ok(response)
+}
+
+/// Reads a request's document, and then authorizes the request again. A client can delay its body
+/// until a grant is revoked, or until the object has other tags.
+async fn send_with_document(
+    app: &dyn ProxyHost,
+    cx: &Context,
+    address: &S3Target,
+    mut head: Parts,
+    body: Body,
+) -> Result<Response<Body>, ApiError> {
+    let _room = app.take_memory(Some(cx.account()), length(&body))?;
+    let body = match read_document(body).await {
+        Err(error) if error.code() == codes::REQUEST_ENTITY_TOO_LARGE => return Err(malformed()),
+        document => Body::from(document?),
+    };
+    let target = authorize(app, cx, address.clone(), &mut head).await?;
+    execute(app, cx, &target, Request::from_parts(head, body)).await
+}
+
+/// Fails if a request has read a key that is missing, and the caller may not know that: "If you don't
+/// have the s3:ListBucket permission, Amazon S3 returns an HTTP status code 403."
+async fn hide_missing_key(
+    app: &dyn ProxyHost,
+    cx: &Context,
+    address: &S3Target,
+) -> Result<(), ApiError> {
+    use S3Operation::{GetObject, GetObjectAcl, GetObjectAttributes, GetObjectTagging, HeadObject};
+    let object = match (&address.source, address.operation) {
+        (Some(source), _) => source.clone(),
+        (_, GetObject | GetObjectAcl | GetObjectAttributes | GetObjectTagging | HeadObject) => {
+            address.object()
         }
-        body = Body::from(text);
+        _ => return Ok(()),
+    };
+    let Err(error) = crate::authorize(app, cx, vec![object.needed_to_list()]).await else {
+        return Ok(());
+    };
+    // A copy may instead lack its target's bucket or upload.
+    let is_missing = address.source.is_none()
+        || lookup::s3_head(app, &object).await?.status == StatusCode::NOT_FOUND;
+    if is_missing && bucket_owners::exists(app, &object.bucket).await? {
+        return Err(error);
     }
-    let document = address.document(&head.method);
-    if document == Some(PermissionDocument::NewBucket) {
-        return Box::pin(create(app, cx, address, head, body)).await;
-    }
-    let is_checked = document.is_some()
-        && (has_conditions(app, cx, address, &head).await?
-            || bucket_owners::find(app, &address.bucket).await? != *cx.account());
-    if let Some(kind) = document.filter(|_| is_checked) {
-        let document = Element::parse(&read_request_document(app, &head.headers, body).await?)?;
-        if kind == PermissionDocument::Deletions {
-            return Box::pin(delete_objects(app, cx, address, head, document)).await;
-        }
-        crate::authorize(app, cx, address.needed_for_tags(&head, &document)?).await?;
-        body = rewritten(&mut head.headers, &document);
-    }
-    Box::pin(keys::check_upload(app, cx, address, &mut head)).await?;
-    let is_download = head.method == Method::GET;
-    let is_read = is_download || head.method == Method::HEAD;
-    let is_completion = head.method == Method::POST && address.parameter("uploadId").is_some();
-    if address.bucket.is_empty() {
-        return Box::pin(bucket_owners::list(
-            app,
-            cx,
-            address,
-            Request::from_parts(head, body),
-        ))
-        .await;
-    }
-    let change = Box::pin(bucket_owners::begin_change(app, cx, address, &head.method)).await?;
-    let response = with_events(app, cx, address, head, body).await;
-    if let Some(change) = change {
-        Box::pin(change.finish(app, &response)).await?;
-    }
-    let response = response?;
+    Ok(())
+}
+
+async fn execute(
+    app: &dyn ProxyHost,
+    cx: &Context,
+    target: &AuthorizedS3Target,
+    request: Request<Body>,
+) -> Result<Response<Body>, ApiError> {
+    let (address, (mut head, body)) = (&target.address, request.into_parts());
+    head.extensions.insert(Arc::clone(&address.call));
+    let response = if address.operation.is_download() {
+        pass(app, Request::from_parts(head, body)).await?
+    } else {
+        Box::pin(execute_with_body(app, cx, address, head, body)).await?
+    };
+
     // A private object may have replaced the public one since its ACL was read.
-    for needed in by_acl.iter().filter(|_| is_read) {
+    let is_read = matches!(*address.operation.method(), Method::GET | Method::HEAD);
+    for needed in target.by_acl.iter().filter(|_| is_read) {
         if !Box::pin(public_acls::grant(app, cx, needed)).await? {
             return Err(ApiError::access_denied("Access Denied"));
         }
     }
-    if is_download {
-        return Box::pin(keys::check_download(app, cx, address, response)).await;
+    match address.operation {
+        S3Operation::GetObject => keys::check_download(app, cx, address, response).await,
+        S3Operation::CompleteMultipartUpload if response.status().is_success() => {
+            Box::pin(with_location(response, &address.url(&cx.request.origin))).await
+        }
+        _ => Ok(response),
     }
-    if is_completion && response.status().is_success() {
-        return Box::pin(with_location(response, &address.url(&cx.request.origin))).await;
+}
+
+/// Executes any operation but a download, and checks the permissions that depend on its body.
+async fn execute_with_body(
+    app: &dyn ProxyHost,
+    cx: &Context,
+    address: &S3Target,
+    mut head: Parts,
+    mut body: Body,
+) -> Result<Response<Body>, ApiError> {
+    let is_write = matches!(head.method, Method::PUT | Method::DELETE);
+    let _change = (is_write && address.key.is_empty()).then(|| lookup::CacheInvalidationGuard(app));
+    match address.operation {
+        S3Operation::CreateBucket => return Box::pin(create(app, cx, address, head, body)).await,
+        S3Operation::ListBuckets => {
+            let request = Request::from_parts(head, body);
+            return Box::pin(bucket_owners::list(app, cx, address, request)).await;
+        }
+        S3Operation::PutBucketPolicy => {
+            let text = read_request_document(app, &head.headers, body).await?;
+            let (bucket, setting) = (&address.bucket, public_access::BLOCK_POLICY);
+            let arn = format!("arn:aws:s3:::{bucket}");
+            // Harmless: `TrackedRequest` rejects a malformed policy later.
+            if let Ok(policy) = Policy::parse_bucket(&String::from_utf8_lossy(&text), &arn) {
+                Box::pin(public_access::check(app, bucket, &policy, setting)).await?;
+            }
+            body = Body::from(text);
+        }
+        _ => {}
     }
-    Ok(response)
+
+    let is_checked = address.has_permission_document()
+        && (has_conditions(app, cx, address).await?
+            || bucket_owners::find(app, &address.bucket).await? != *cx.account());
+    if is_checked {
+        let document = Element::parse(&read_request_document(app, &head.headers, body).await?)?;
+        if address.operation == S3Operation::DeleteObjects {
+            return Box::pin(delete_objects(app, cx, address, head, document)).await;
+        }
+        let needed = address.needed_for_tags(&head.headers, &document)?;
+        Box::pin(crate::authorize(app, cx, needed)).await?;
+        body = rewritten(&mut head.headers, &document);
+    }
+    Box::pin(keys::check_upload(app, cx, address, &mut head)).await?;
+
+    let change = Box::pin(bucket_owners::begin_change(app, cx, address)).await?;
+    let response = with_events(app, cx, address, head, body).await;
+    if let Some(change) = change {
+        Box::pin(change.finish(app, &response)).await?;
+    }
+    response
+}
+
+/// Responds to a browser's preflight request, which has no caller.
+pub async fn preflight(
+    app: &dyn ProxyHost,
+    address: &S3Target,
+    mut head: Parts,
+) -> Result<Response<Body>, ApiError> {
+    if !head.headers.contains_key(ORIGIN) {
+        let text = "Insufficient information. Origin request header needed.";
+        return Err(ApiError::new(ErrorCode::new("BadRequest", 400), text));
+    }
+    head.extensions.insert(Arc::clone(&address.call));
+    let unsigned = HeaderValue::from_static(UNSIGNED_PAYLOAD);
+    head.headers.insert(CONTENT_SHA256, unsigned);
+    pass(app, Request::from_parts(head, Body::from(""))).await
 }
 
 /// Replaces the `Location` of a completed upload, because the server does not know the URL at which
@@ -219,14 +350,17 @@ async fn create(
     // Read the body before the name is claimed, so that a client cannot hold a claim by delaying it.
     let text = read_request_document(app, &head.headers, body).await?;
     let tags = bucket_tags::from_document(&text)?;
-    let is_restricted = has_conditions(app, cx, address, &head).await?;
-    let needed = crate::unless_owner(is_restricted, address.needed_to_create(&head, &tags))?;
+    let is_restricted = has_conditions(app, cx, address).await?;
+    let needed = crate::unless_owner(
+        is_restricted,
+        address.needed_to_create(&head.headers, &tags),
+    )?;
     crate::authorize(app, cx, needed).await?;
     // `external` stores the tags for other servers. A repeated creation changes no tags.
     let is_tagged = !tags.is_empty()
         && app.is_embedded(Service::S3)
         && !bucket_owners::exists(app, &address.bucket).await?;
-    let change = bucket_owners::begin_change(app, cx, address, &head.method).await?;
+    let change = bucket_owners::begin_change(app, cx, address).await?;
     let response = with_events(app, cx, address, head, Body::from(text)).await;
     if let Some(change) = change {
         change.finish(app, &response).await?;
@@ -277,12 +411,11 @@ impl ObjectRequest<'_> {
     /// Checks that the caller may send the request.
     pub async fn authorize(&self, app: &dyn ProxyHost, cx: &Context) -> Result<(), ApiError> {
         let (mut head, _) = self.with_body(Bytes::new())?.into_parts();
-        authorize(app, cx, S3Target::from_request(&head, None)?, &mut head)
-            .await
-            .map(drop)
+        let address = S3Target::from_request(&mut head)?;
+        authorize(app, cx, address, &mut head).await.map(drop)
     }
 
-    /// Authorizes and sends the request.
+    /// Authorizes and sends the request. A website tells every visitor that a page is missing.
     pub async fn send(
         &self,
         app: &dyn ProxyHost,
@@ -290,14 +423,9 @@ impl ObjectRequest<'_> {
         body: Bytes,
     ) -> Result<Response<Body>, ApiError> {
         let (mut head, body) = self.with_body(body)?.into_parts();
-        let address = Box::pin(authorize(
-            app,
-            cx,
-            S3Target::from_request(&head, None)?,
-            &mut head,
-        ))
-        .await?;
-        Box::pin(send(app, cx, &address, Request::from_parts(head, body))).await
+        let address = S3Target::from_request(&mut head)?;
+        let address = Box::pin(authorize(app, cx, address, &mut head)).await?;
+        Box::pin(execute(app, cx, &address, Request::from_parts(head, body))).await
     }
 }
 
@@ -383,10 +511,11 @@ pub(crate) fn rewritten(headers: &mut HeaderMap, document: &Element) -> Body {
 async fn with_events(
     app: &dyn ProxyHost,
     cx: &Context,
-    address @ S3Target { bucket, key, .. }: &S3Target,
+    address: &S3Target,
     head: Parts,
     body: Body,
 ) -> Result<Response<Body>, ApiError> {
+    let (bucket, key) = (&address.bucket, &address.key);
     // Use the context of the bucket's owner, because the stored bucket settings belong to that
     // account even if another account sends the request.
     let mut cx = Cow::Borrowed(cx);
@@ -394,13 +523,12 @@ async fn with_events(
     if *cx.account() != owner {
         cx = Cow::Owned(cx.in_account(&owner));
     }
-    if is_configuration(&head, key) {
+    if address.operation.subresource() == "notification" {
         let body = read_request_document(app, &head.headers, body).await?;
         let response = Box::pin(configure(&cx, &head, bucket, &body)).await;
         return Ok(response.map(Body::from));
     }
-    let is_status = key.is_empty() && address.parameter("policyStatus").is_some();
-    if is_status && head.method == Method::GET && app.is_embedded(Service::S3) {
+    if address.operation == S3Operation::GetBucketPolicyStatus && app.is_embedded(Service::S3) {
         // The server knows whether the bucket exists, but only gateways evaluate its policy.
         let response = pass(app, Request::from_parts(head, body)).await?;
         if !response.status().is_success() {

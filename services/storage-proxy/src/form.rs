@@ -177,8 +177,10 @@ impl FormFields {
             .map_err(|_| invalid_policy("Invalid 'Base64' encoding."))?;
         let policy: FormPolicy =
             hearth_core::json::from_slice(&policy).map_err(|_| invalid_policy("Invalid JSON."))?;
-        let expiration = OffsetDateTime::parse(&policy.expiration, &Rfc3339)
-            .map_err(|_| invalid_policy("Invalid 'expiration' value."))?;
+        // ISO 8601 needs the `T`, for which RFC 3339 allows a space.
+        let expiration = OffsetDateTime::parse(&policy.expiration, &Rfc3339).ok();
+        let expiration = expiration.filter(|_| policy.expiration.contains('T'));
+        let expiration = expiration.ok_or_else(|| invalid_policy("Invalid 'expiration' value."))?;
         if expiration.unix_timestamp_nanos() <= i128::from(unix_ms) * 1_000_000 {
             return Err(violation("Policy expired."));
         }

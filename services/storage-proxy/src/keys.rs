@@ -201,13 +201,13 @@ pub(crate) async fn check_upload(
     if !is_write || address.key.is_empty() || !app.is_embedded(Service::S3) {
         return Ok(());
     }
-    if let Some(source) = Object::from_copy_source(&head.headers)? {
-        let headers = lookup::s3_head(app, &source).await?;
+    if let Some(source) = &address.source {
+        let headers = lookup::s3_head(app, source).await?.headers;
         if let Some(key) = header(&headers, KEY_ID) {
-            check_object(cx, &source, key, KeyUse::Decrypt).await?;
+            check_object(cx, source, key, KeyUse::Decrypt).await?;
         }
     }
-    if !address.creates_object(&head.method) {
+    if !address.operation.creates_object() {
         head.headers.remove(KEY_ID);
         return Ok(());
     }
@@ -258,7 +258,7 @@ pub(crate) async fn check_download(
 ) -> Result<Response<Body>, ApiError> {
     let key = header(response.headers(), KEY_ID).filter(|_| app.is_embedded(Service::S3));
     if let Some(key) = key.map(str::to_owned) {
-        check_object(cx, &address.object(), &key, KeyUse::Decrypt).await?;
+        Box::pin(check_object(cx, &address.object(), &key, KeyUse::Decrypt)).await?;
     }
     Ok(response)
 }

@@ -3,8 +3,7 @@
 //! parsed request, and passes on exactly that.
 //! - `host` is what these rules need from the gateway.
 //! - `buckets` is the path of a request to S3.
-//! - `s3` parses the head of a request to S3, and `xml` its body. `s3_actions` and `s3_access` have
-//!   its permissions.
+//! - `s3` parses the head of a request to S3, and `xml` its body. `s3_access` has its permissions.
 //! - `items` is the path of DynamoDB's operations on items.
 //! - `json` parses all other requests, with the parser in `document`.
 //! - `dynamodb`, `kinesis` and `sqs` have their permissions, and `resource` the ARNs in them.
@@ -47,7 +46,6 @@ mod resource;
 mod resource_policy;
 pub mod s3;
 mod s3_access;
-mod s3_actions;
 mod sqs;
 mod tokens;
 pub mod website;
@@ -165,11 +163,12 @@ pub struct RequiredPermission {
     alias: Option<String>,
     /// The condition keys of the request, with names in lower case.
     context: Vec<(String, String)>,
+    /// Further condition keys that are absent unless `context` has them.
+    known_keys: &'static [&'static str],
     /// The resource whose tags supply the `aws:ResourceTag` condition keys.
     tagged: Option<Resource>,
-    /// The S3 path and query from which the object's tags are read for the `s3:ExistingObjectTag`
-    /// condition keys.
-    object_tags: Option<String>,
+    /// The object in the bucket, whose tags supply the `s3:ExistingObjectTag` condition keys.
+    object: Option<s3::Object>,
     /// The S3 path and query from which the ACL of the bucket or the object is read.
     acl: Option<String>,
     /// Whether the request creates the bucket, which then belongs to the caller's account.
@@ -211,6 +210,20 @@ impl RequiredPermission {
         let values = values.into_iter();
         let pairs = values.map(|value| (key.to_owned(), value.into()));
         self.context.extend(pairs);
+    }
+
+    /// Adds the value of one of `known_keys`.
+    fn add(&mut self, key: &str, value: impl Into<String>) {
+        self.context.push((key.to_owned(), value.into()));
+    }
+
+    /// Returns the object whose tags the policies may evaluate. "PUT Object and DELETE Object" have
+    /// no `s3:ExistingObjectTag`.
+    fn tagged_object(&self) -> Option<&s3::Object> {
+        let action = &self.action;
+        let has_tags =
+            action.starts_with("s3:Get") || action.ends_with("Tagging") || action.ends_with("Acl");
+        self.object.as_ref().filter(|_| has_tags)
     }
 
     /// Sets a family of condition keys, such as `aws:resourcetag/`.
@@ -392,7 +405,7 @@ pub(crate) async fn authorize_part(
             .as_ref()
             .filter(|_| cx.account() != owner || has_deny || has_conditions(app, cx));
         if let Some(resource) = tagged.filter(is_reachable)
-            && let Some(tags) = &lookup::describe(app, &cx.in_account(owner), resource)
+            && let Some(tags) = &Box::pin(lookup::describe(app, &cx.in_account(owner), resource))
                 .await?
                 .tags
         {
@@ -405,7 +418,8 @@ pub(crate) async fn authorize_part(
             && let Some(Resource::Bucket(bucket)) = &one.tagged
             && let Some(policy) = policy
         {
-            public_access::check(app, bucket, policy, public_access::RESTRICT_BUCKET).await?;
+            let setting = public_access::RESTRICT_BUCKET;
+            Box::pin(public_access::check(app, bucket, policy, setting)).await?;
         }
         work.charge(&one, || {
             let mut costs = PolicyCosts::default();
@@ -417,8 +431,8 @@ pub(crate) async fn authorize_part(
         // Fetch the object's tags only after a denial. If the request is allowed while the tag
         // condition keys are unknown, it is allowed for any tag values.
         if checked.is_err()
-            && let Some(path) = &one.object_tags
-            && let Some(tags) = lookup::s3_tags(app, path).await?
+            && let Some(path) = one.tagged_object().map(|one| one.path(Some("tagging")))
+            && let Some(tags) = Box::pin(lookup::s3_tags(app, &format!("/{path}"))).await?
         {
             one.set_tags("s3:existingobjecttag/", &tags);
             checked = check(owner, cx, &one, policy);
@@ -439,6 +453,17 @@ pub(crate) async fn authorize_part(
     Ok(by_acl)
 }
 
+/// Whether no grant could give a permission to the caller, for example because of a `Deny`.
+pub(crate) async fn is_forbidden(
+    app: &dyn ProxyHost,
+    cx: &Context,
+    needed: &RequiredPermission,
+) -> Result<bool, ApiError> {
+    let owner = needed.owner(app, cx).await?;
+    let granted = public_acls::policy_with_grant(needed.policy(&owner, cx).await?.as_deref())?;
+    Ok(check(&owner, cx, needed, Some(&granted)).is_err())
+}
+
 /// Evaluates the policies for one permission. Other accounts than the owner can reach only resources
 /// whose policies allow it. All queues of an external server belong to the management account.
 fn check(
@@ -450,7 +475,8 @@ fn check(
     let is_own = cx.account() == owner;
     let context = needed.context.iter();
     let context = context.map(|(key, value)| (&**key, &**value));
-    let mut context: Vec<_> = context.chain(CONSTANT_KEYS).collect();
+    let known = needed.known_keys.iter().map(|key| (KNOWN, *key));
+    let mut context: Vec<_> = context.chain(known).chain(CONSTANT_KEYS).collect();
     if !is_own {
         context
             .extend(["aws:resourceaccount", "s3:resourceaccount"].map(|key| (key, owner.as_str())));
@@ -558,10 +584,9 @@ mod tests {
             ("/b?policy", false),
             ("/", false),
         ] {
-            let (parts, ()) = Request::get(path).body(()).unwrap().into_parts();
-            let needed = s3::S3Target::from_request(&parts, None)
-                .unwrap()
-                .required_permissions(&parts);
+            let (mut parts, ()) = Request::get(path).body(()).unwrap().into_parts();
+            let target = s3::S3Target::from_request(&mut parts).unwrap();
+            let needed = target.required_permissions(&parts.headers);
             let needed = &needed.unwrap()[0];
             let policy = run(needed.policy(&owner, &other)).unwrap();
             let checked = check(&owner, &other, needed, policy.as_deref());

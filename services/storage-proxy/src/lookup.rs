@@ -11,6 +11,7 @@ use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
 use hearth_core::account::storage_owner;
 use hearth_core::bounded::cache::Cache;
 use hearth_kit::Context;
+use http::response::Parts;
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use parking_lot::{Mutex, MutexGuard};
@@ -176,8 +177,8 @@ pub fn s3_request(method: Method, path: &str) -> Result<Request<Body>, ApiError>
     request.map_err(|error| ApiError::validation(error.to_string()))
 }
 
-/// Returns the headers of an object.
-pub(super) async fn s3_head(app: &dyn ProxyHost, object: &Object) -> Result<HeaderMap, ApiError> {
+/// Returns the status and the headers of an object.
+pub(super) async fn s3_head(app: &dyn ProxyHost, object: &Object) -> Result<Parts, ApiError> {
     let request = s3_request(Method::HEAD, &format!("/{}", object.path(None)))?;
     let (head, _) = super::forward(app, Service::S3, request)
         .await?
@@ -185,7 +186,7 @@ pub(super) async fn s3_head(app: &dyn ProxyHost, object: &Object) -> Result<Head
     if head.status.is_server_error() {
         return Err(ApiError::service_unavailable("The object cannot be read."));
     }
-    Ok(head.headers)
+    Ok(head)
 }
 
 async fn bucket_encryption(

@@ -1,13 +1,15 @@
-//! The head of a request to S3. Its bucket, key, query and copy source are parsed, and the server
-//! gets them in one canonical form.
+//! The head of a request to S3. Its bucket, key, query and copy source are parsed once. The storage
+//! in this process gets the result, and any other server gets it in one canonical form.
+
+use std::sync::Arc;
 
 use hearth_aws_protocol::{ApiError, ErrorCode};
-use http::Method;
+pub use hearth_storage::S3Operation;
+use hearth_storage::{COPY_SOURCE, QueryParameters, ResourceLevel, S3Call};
 use http::header::{Entry, HeaderName};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue};
 
-pub(crate) use super::s3_access::PermissionDocument;
 use super::{decoded, encoded, query_pairs, resource};
 
 /// The signature parameters of a presigned URL. They are removed, because the gateway signs the
@@ -37,8 +39,6 @@ const SIGNED_HEADERS: [&str; 7] = [
     "Content-Type",
 ];
 
-/// The header with the object to copy.
-pub(super) const COPY_SOURCE: &str = "x-amz-copy-source";
 /// The prefixes of the `x-amz-*` names that no policy evaluates. So these headers may be repeated,
 /// and these query parameters need not be moved into headers.
 const NEUTRAL: [&str; 7] = [
@@ -59,11 +59,12 @@ pub fn invalid_argument(text: impl Into<String>) -> ApiError {
 
 /// Whether a name in lower case is that of a header that policies may evaluate.
 fn is_significant(name: &str) -> bool {
-    name.starts_with("x-amz-") && !NEUTRAL.iter().any(|start| name.starts_with(start))
+    let is_neutral = || NEUTRAL.iter().any(|start| name.starts_with(start));
+    matches!(name, "if-match" | "if-none-match") || (name.starts_with("x-amz-") && !is_neutral())
 }
 
 /// An object, or one of its versions.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Object {
     pub(super) bucket: String,
     pub(super) key: String,
@@ -72,7 +73,7 @@ pub(super) struct Object {
 
 impl Object {
     /// Parses the copy source. AWS also accepts a whole URL, and a plus sign for a space.
-    pub(super) fn from_copy_source(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
+    fn from_copy_source(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
         let Some(source) = headers.get(COPY_SOURCE) else {
             return Ok(None);
         };
@@ -120,9 +121,9 @@ pub fn encoded_key(key: &str) -> String {
     encoded(key).replace("%2F", "/")
 }
 
-/// The bucket, the key and the query of a request to S3.
+/// The bucket, the key and the query of a request to S3, as the client sent them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct S3Target {
+pub struct S3Url {
     /// The bucket. Empty for the list of all buckets.
     pub bucket: String,
     /// The object's key, decoded. Empty for a request about the bucket.
@@ -132,34 +133,20 @@ pub struct S3Target {
     /// Whether the host name stands for the bucket.
     is_hosted: bool,
     /// The decoded parameters, without those of a signature.
-    pub(super) parameters: Vec<(String, Option<String>)>,
+    parameters: QueryParameters,
 }
 
-impl S3Target {
-    /// Returns the name of the operation, unless it reads, lists or changes objects.
-    pub fn management_operation(&self, method: &Method) -> Option<String> {
-        if !self.key.is_empty() || ![Method::GET, Method::PUT, Method::DELETE].contains(method) {
-            return None;
-        }
-        if self.bucket.is_empty() {
-            return Some("ListBuckets".to_owned());
-        }
-        let has = |name: &str| self.parameters.iter().any(|(known, _)| known == name);
-        let usual = ("", "ListBucket", "CreateBucket", "DeleteBucket");
-        let actions =
-            super::s3_actions::actions(&super::s3_actions::OF_BUCKETS, method, has, usual);
-        let action = actions.first()?.strip_prefix("s3:")?;
-        // Most settings are deleted with the permission to write them.
-        let name = match action
-            .strip_prefix("Put")
-            .filter(|_| method == Method::DELETE)
-        {
-            Some(setting) => format!("Delete{setting}"),
-            None => action.to_owned(),
-        };
-        (!name.starts_with("ListBucket")).then_some(name)
-    }
+/// The operation of a request whose head is canonical.
+#[derive(Clone, Debug, derive_more::Deref)]
+pub struct S3Target {
+    #[deref(forward)]
+    pub(crate) call: Arc<S3Call>,
+    /// The object to copy, if the operation is a copy.
+    pub(super) source: Option<Object>,
+    is_hosted: bool,
+}
 
+impl S3Url {
     /// Parses the URL of a request. `bucket_in_host` is the bucket that the host name stands for.
     /// Without one, the path starts with the bucket.
     ///
@@ -194,30 +181,43 @@ impl S3Target {
         })
     }
 
-    /// Returns the object's URL in the style of the request. AWS also encodes the key's slashes.
-    pub(super) fn url(&self, origin: &str) -> String {
-        let key = encoded(&self.key);
-        if self.is_hosted {
-            format!("{origin}/{key}")
-        } else {
-            format!("{origin}/{}/{key}", self.bucket)
+    /// Selects the operation, and rewrites the head to its canonical form. This follows signature
+    /// verification, and precedes the authorization.
+    ///
+    /// # Errors
+    /// The request is ambiguous, or its operation is unknown.
+    pub fn resolve(mut self, parts: &mut Parts) -> Result<S3Target, ApiError> {
+        self.move_headers(&mut parts.headers)?;
+        let call = S3Call::select(parts, self.bucket, self.key, self.parameters)?;
+
+        let invalid = || ApiError::validation("The URL of the request is invalid.");
+        let mut source = None;
+        if call.operation.is_copy() {
+            source = Object::from_copy_source(&parts.headers)?;
         }
+        match &source {
+            Some(source) => {
+                let path = HeaderValue::try_from(source.path(None)).map_err(|_| invalid())?;
+                parts.headers.insert(COPY_SOURCE, path)
+            }
+            None => parts.headers.remove(COPY_SOURCE),
+        };
+        parts.uri = canonical_url(&call).try_into().map_err(|_| invalid())?;
+        Ok(S3Target {
+            call: Arc::new(call),
+            source,
+            is_hosted: self.is_hosted,
+        })
     }
 
-    /// Returns the value of a parameter. It is empty if the parameter has none.
-    pub fn parameter(&self, name: &str) -> Option<&str> {
-        let (_, value) = self.parameters.iter().find(|(known, _)| known == name)?;
-        Some(value.as_deref().unwrap_or_default())
-    }
-
-    /// Rewrites a head to its canonical form. This follows signature verification, and precedes the
-    /// authorization.
-    pub fn canonicalize(&mut self, parts: &mut Parts) -> Result<(), ApiError> {
-        let headers = &mut parts.headers;
+    /// Gives each header that policies may evaluate one value, and one place.
+    fn move_headers(&mut self, headers: &mut HeaderMap) -> Result<(), ApiError> {
         let repeated = |name: &str| invalid_argument(format!("{name} has more than one value."));
-        for name in headers.keys().filter(|name| is_significant(name.as_str())) {
-            if headers.get_all(name).iter().nth(1).is_some() {
-                return Err(repeated(name.as_str()));
+        if headers.len() > headers.keys_len() {
+            for name in headers.keys().filter(|name| is_significant(name.as_str())) {
+                if headers.get_all(name).iter().nth(1).is_some() {
+                    return Err(repeated(name.as_str()));
+                }
             }
         }
         // Treat query parameters with header names as headers. SDKs move headers into the query of
@@ -232,23 +232,68 @@ impl S3Target {
                 Entry::Occupied(_) => return Err(repeated(&name)),
             }
         }
-        let invalid = || ApiError::validation("The URL of the request is invalid.");
-        if let Some(source) = Object::from_copy_source(headers)? {
-            let source = HeaderValue::try_from(source.path(None)).map_err(|_| invalid())?;
-            headers.insert(COPY_SOURCE, source);
-        }
-        let mut url = format!("/{}", self.bucket);
-        if !self.key.is_empty() {
-            url.extend(["/", &encoded_key(&self.key)]);
-        }
-        for (index, (name, value)) in self.parameters.iter().enumerate() {
-            url.extend([if index == 0 { "?" } else { "&" }, &encoded(name)]);
-            if let Some(value) = value {
-                url.extend(["=", &encoded(value)]);
-            }
-        }
-        parts.uri = url.parse().map_err(|_| invalid())?;
         Ok(())
+    }
+}
+
+fn canonical_url(call: &S3Call) -> String {
+    let mut url = ["/", &call.bucket].concat();
+    if !call.key.is_empty() {
+        url.extend(["/", &encoded_key(&call.key)]);
+    }
+    for (index, (name, value)) in call.parameters().iter().enumerate() {
+        url.extend([if index == 0 { "?" } else { "&" }, &encoded(name)]);
+        if let Some(value) = value {
+            url.extend(["=", &encoded(value)]);
+        }
+    }
+    url
+}
+
+impl S3Target {
+    /// Parses a request with the bucket in its path, and rewrites its head.
+    ///
+    /// # Errors
+    /// See [`S3Url::from_request`] and [`S3Url::resolve`].
+    pub fn from_request(parts: &mut Parts) -> Result<Self, ApiError> {
+        S3Url::from_request(parts, None)?.resolve(parts)
+    }
+
+    /// Returns the name of the operation, unless it reads, lists or changes objects.
+    pub fn management_operation(&self) -> Option<&'static str> {
+        use S3Operation::{CreateBucket, DeleteBucket, ListBuckets};
+        let operation = self.operation;
+        let is_of_objects = matches!(
+            operation.subresource(),
+            "" | "delete" | "uploads" | "versions"
+        );
+        let is_setting = operation.level() == ResourceLevel::Bucket && !is_of_objects;
+        (is_setting || matches!(operation, CreateBucket | DeleteBucket | ListBuckets))
+            .then(|| operation.name())
+    }
+
+    /// Returns the object's URL in the style of the request. AWS also encodes the key's slashes.
+    pub(super) fn url(&self, origin: &str) -> String {
+        let key = encoded(&self.key);
+        if self.is_hosted {
+            format!("{origin}/{key}")
+        } else {
+            format!("{origin}/{}/{key}", self.bucket)
+        }
+    }
+
+    pub(super) fn object(&self) -> Object {
+        Object {
+            bucket: self.bucket.clone(),
+            key: self.key.clone(),
+            version: self.parameter("versionId").map(str::to_owned),
+        }
+    }
+
+    /// Returns the buckets that the request names.
+    pub(super) fn buckets(&self) -> impl Iterator<Item = &str> {
+        let source = self.source.iter().map(|source| source.bucket.as_str());
+        source.chain([self.bucket.as_str()])
     }
 }
 
@@ -272,11 +317,20 @@ mod tests {
     use super::*;
     use crate::xml::Element;
 
-    fn address(method: &str, path: &str, bucket: Option<&str>) -> (Parts, S3Target) {
+    fn head(method: &str, path: &str) -> Parts {
         let request = Request::builder().method(method).uri(path).body(());
-        let (parts, ()) = request.unwrap().into_parts();
-        let address = S3Target::from_request(&parts, bucket);
-        (parts, address.unwrap())
+        request.unwrap().into_parts().0
+    }
+
+    /// Returns the actions and the resources of a request, without their common prefixes.
+    fn permissions(parts: &mut Parts) -> Vec<String> {
+        let target = S3Target::from_request(parts).unwrap();
+        let all = target.required_permissions(&parts.headers).unwrap();
+        let all = all
+            .iter()
+            .map(|one| format!("{} {}", one.action, one.resource));
+        all.map(|text| text.replace("arn:aws:s3:::", "").replace("s3:", ""))
+            .collect()
     }
 
     #[test]
@@ -291,11 +345,11 @@ mod tests {
             "/%2E./b",
         ] {
             let (parts, ()) = Request::get(path).body(()).unwrap().into_parts();
-            assert!(S3Target::from_request(&parts, None).is_err(), "{path}");
+            assert!(S3Url::from_request(&parts, None).is_err(), "{path}");
         }
         for (bucket, path) in [(None, "/../k"), (Some("b/secret?x="), "/k")] {
             let (parts, ()) = Request::get(path).body(()).unwrap().into_parts();
-            let address = S3Target::from_request(&parts, bucket);
+            let address = S3Url::from_request(&parts, bucket);
             assert!(address.is_err(), "{address:?}");
         }
     }
@@ -317,162 +371,97 @@ mod tests {
             (None, "/b/k", "b", "k", "/b/k"),
             (
                 Some("b"),
-                "/k?X-Amz-Signature=1&uploads=&X-Amz-Date=2",
+                "/k?X-Amz-Signature=1&acl=&X-Amz-Date=2",
                 "b",
                 "k",
-                "/b/k?uploads=",
+                "/b/k?acl=",
             ),
             (
                 None,
-                "/%62?p%6flicy&prefix=a+b;c",
+                "/%62?v%65rsions&unknown=1&prefix=a+b;c",
                 "b",
                 "",
-                "/b?policy&prefix=a%2Bb%3Bc",
+                "/b?versions&prefix=a%2Bb%3Bc",
             ),
             (None, "/b//k", "b", "/k", "/b//k"),
         ] {
-            let (mut parts, mut address) = address("GET", path, host);
-            address.canonicalize(&mut parts).unwrap();
+            let mut parts = head("GET", path);
+            let url = S3Url::from_request(&parts, host).unwrap();
+            let address = url.resolve(&mut parts).unwrap();
             let found = (&*address.bucket, &*address.key, &*parts.uri.to_string());
             assert_eq!(found, (bucket, key, passed), "{host:?} {path}");
         }
     }
 
     #[test]
-    fn action_follows_from_method_and_subresource() {
-        for (method, path, action, resource) in [
-            ("GET", "/", "ListAllMyBuckets", "*"),
-            ("GET", "/b?list-type=2", "ListBucket", "arn:aws:s3:::b"),
-            ("HEAD", "/b", "ListBucket", "arn:aws:s3:::b"),
-            ("PUT", "/b", "CreateBucket", "arn:aws:s3:::b"),
-            (
-                "PUT",
-                "/b?versioning",
-                "PutBucketVersioning",
-                "arn:aws:s3:::b",
-            ),
-            (
-                "DELETE",
-                "/b?policy",
-                "DeleteBucketPolicy",
-                "arn:aws:s3:::b",
-            ),
-            ("GET", "/b/k", "GetObject", "arn:aws:s3:::b/k"),
+    fn the_operation_and_its_version_give_the_actions() {
+        for (method, path, expected) in [
+            ("GET", "/", "ListAllMyBuckets *"),
+            ("GET", "/b?list-type=2", "ListBucket b"),
+            ("HEAD", "/b", "ListBucket b"),
+            ("PUT", "/b", "CreateBucket b"),
+            ("DELETE", "/b?policy", "DeleteBucketPolicy b"),
+            ("DELETE", "/b?cors", "PutBucketCORS b"),
+            ("GET", "/b/k", "GetObject b/k"),
+            ("GET", "/b/k?versionId=1", "GetObjectVersion b/k"),
+            ("HEAD", "/b/k?tagging", "GetObject b/k"),
             (
                 "GET",
-                "/b/k?versionId=1",
-                "GetObjectVersion",
-                "arn:aws:s3:::b/k",
+                "/b/k?attributes",
+                "GetObjectAttributes b/k, GetObject b/k",
             ),
-            ("POST", "/b/k?uploads", "PutObject", "arn:aws:s3:::b/k"),
-            (
-                "PUT",
-                "/b/k?partNumber=1&uploadId=2",
-                "PutObject",
-                "arn:aws:s3:::b/k",
-            ),
-            (
-                "DELETE",
-                "/b/k?uploadId=2",
-                "AbortMultipartUpload",
-                "arn:aws:s3:::b/k",
-            ),
-        ] {
-            let (parts, address) = address(method, path, None);
-            let needed = address.required_permissions(&parts).unwrap();
-            assert_eq!(needed[0].action, format!("s3:{action}"), "{method} {path}");
-            assert_eq!(needed[0].resource, resource, "{method} {path}");
-        }
-    }
-
-    #[test]
-    fn subresources_have_actions_of_their_own() {
-        for (method, path, action, resource) in [
-            (
-                "GET",
-                "/b/k?tagging",
-                "GetObjectTagging",
-                "arn:aws:s3:::b/k",
-            ),
+            ("POST", "/b/k?uploads", "PutObject b/k"),
+            ("PUT", "/b/k?partNumber=1&uploadId=2", "PutObject b/k"),
+            ("DELETE", "/b/k?uploadId=2", "AbortMultipartUpload b/k"),
             (
                 "DELETE",
                 "/b/k?versionId=1&tagging",
-                "DeleteObjectVersionTagging",
-                "arn:aws:s3:::b/k",
+                "DeleteObjectVersionTagging b/k",
             ),
-            (
-                "PUT",
-                "/b/k?acl&versionId=1",
-                "PutObjectVersionAcl",
-                "arn:aws:s3:::b/k",
-            ),
+            ("PUT", "/b/k?acl&versionId=1", "PutObjectVersionAcl b/k"),
             (
                 "PUT",
                 "/b/k?retention&versionId=1",
-                "PutObjectRetention",
-                "arn:aws:s3:::b/k",
+                "PutObjectRetention b/k",
             ),
-            ("POST", "/b/k?select", "GetObject", "arn:aws:s3:::b/k"),
-            ("PUT", "/b/k?select", "PutObject", "arn:aws:s3:::b/k"),
-            ("PUT", "/b/k?restore", "PutObject", "arn:aws:s3:::b/k"),
-            ("GET", "/b/k?restore", "GetObject", "arn:aws:s3:::b/k"),
-            ("HEAD", "/b/k?tagging", "GetObject", "arn:aws:s3:::b/k"),
-            ("DELETE", "/b/k?acl", "DeleteObject", "arn:aws:s3:::b/k"),
-            ("DELETE", "/b?location", "DeleteBucket", "arn:aws:s3:::b"),
-            ("POST", "/b/k?restore", "RestoreObject", "arn:aws:s3:::b/k"),
+            ("POST", "/b/k?select", "GetObject b/k"),
+            ("PUT", "/b/k?If-Match=a", "PutObject b/k, GetObject b/k"),
+            (
+                "DELETE",
+                "/b/k?If-Match=a",
+                "DeleteObject b/k, GetObject b/k",
+            ),
+            ("DELETE", "/b/k?If-Match=*", "DeleteObject b/k"),
             (
                 "PUT",
-                "/b?notification",
-                "PutBucketNotification",
-                "arn:aws:s3:::b",
+                "/b/k?X-Amz-Copy-Source=c%2Fk&x-amz-object-lock-mode=COMPLIANCE",
+                "PutObject b/k, PutObjectRetention b/k, GetObject c/k",
             ),
-            ("DELETE", "/b?cors", "PutBucketCORS", "arn:aws:s3:::b"),
         ] {
-            let (parts, address) = address(method, path, None);
-            let needed = address.required_permissions(&parts).unwrap();
-            assert_eq!(needed[0].action, format!("s3:{action}"), "{method} {path}");
-            assert_eq!(needed[0].resource, resource, "{method} {path}");
+            let found = permissions(&mut head(method, path));
+            assert_eq!(found.join(", "), expected, "{method} {path}");
         }
-    }
-
-    /// If a request names several subresources, the S3 server may act on any of them, so the caller
-    /// needs the permission for each.
-    #[test]
-    fn no_subresource_hides_another_one() {
-        let (parts, address) = address("PUT", "/b?versioning&policy", None);
-        let needed = address.required_permissions(&parts).unwrap();
-        let actions: Vec<_> = needed.iter().map(|one| one.action.as_str()).collect();
-        assert_eq!(actions, ["s3:PutBucketPolicy", "s3:PutBucketVersioning"]);
     }
 
     #[test]
     fn copying_needs_the_permission_to_read_the_source() {
-        for (source, settled, action, object) in [
-            ("b/k", "b/k", "GetObject", "b/k"),
+        for (source, canonical, expected) in [
+            ("b/k", "b/k", "GetObject b/k"),
             (
                 "/b/a%20k?versionId=1+2",
                 "b/a%20k?versionId=1%2B2",
-                "GetObjectVersion",
-                "b/a k",
+                "GetObjectVersion b/a k",
             ),
-            (
-                "%2Fb%2Fa+k?.txt",
-                "b/a%20k%3F.txt",
-                "GetObject",
-                "b/a k?.txt",
-            ),
-            ("http://s3.localhost:9100/b/k", "b/k", "GetObject", "b/k"),
-            ("b/http://k", "b/http%3A//k", "GetObject", "b/http://k"),
-            ("b/ü", "b/%C3%BC", "GetObject", "b/ü"),
+            ("%2Fb%2Fa+k?.txt", "b/a%20k%3F.txt", "GetObject b/a k?.txt"),
+            ("http://s3.localhost:9100/b/k", "b/k", "GetObject b/k"),
+            ("b/http://k", "b/http%3A//k", "GetObject b/http://k"),
+            ("b/ü", "b/%C3%BC", "GetObject b/ü"),
         ] {
-            let (mut parts, mut address) = address("PUT", "/b/new", None);
+            let mut parts = head("PUT", "/b/new");
             let value = HeaderValue::from_bytes(source.as_bytes()).unwrap();
             parts.headers.insert(COPY_SOURCE, value);
-            address.canonicalize(&mut parts).unwrap();
-            assert_eq!(parts.headers[COPY_SOURCE], settled);
-            let needed = &address.required_permissions(&parts).unwrap()[1];
-            assert_eq!(needed.action, format!("s3:{action}"));
-            assert_eq!(needed.resource, format!("arn:aws:s3:::{object}"));
+            assert_eq!(permissions(&mut parts)[1], expected);
+            assert_eq!(parts.headers[COPY_SOURCE], canonical);
         }
     }
 
@@ -486,55 +475,32 @@ mod tests {
             &["b"],
             &["b/open", "b/hide/it"],
         ] {
-            let (mut parts, mut address) = address("PUT", "/b/new", None);
+            let mut parts = head("PUT", "/b/new");
             for source in sources {
                 parts.headers.append(COPY_SOURCE, source.parse().unwrap());
             }
-            assert!(address.canonicalize(&mut parts).is_err(), "{sources:?}");
+            assert!(S3Target::from_request(&mut parts).is_err(), "{sources:?}");
         }
     }
 
+    /// A storage node has only the canonical head.
     #[test]
-    fn a_header_in_the_query_needs_its_permission() {
-        let path = "/b/k?X-Amz-Copy-Source=c%2Fk&x-amz-object-lock-mode=COMPLIANCE";
-        let (mut parts, mut address) = address("PUT", path, None);
-        address.canonicalize(&mut parts).unwrap();
-        let needed = address.required_permissions(&parts).unwrap();
-        let actions: Vec<_> = needed.iter().map(|one| one.action.as_str()).collect();
-        assert_eq!(
-            actions,
-            ["s3:PutObject", "s3:PutObjectRetention", "s3:GetObject"]
-        );
-        assert_eq!(parts.uri, "/b/k");
-    }
-
-    #[test]
-    fn unknown_operations_are_rejected() {
-        for (method, path) in [
-            ("POST", "/b"),
-            ("GET", "/b?session"),
-            ("DELETE", "/b?metadataTable"),
-            ("PUT", "/b/k?renameObject"),
-            ("PUT", "/b/k?encryption"),
-            ("GET", "/b/k?annotation"),
-            ("PUT", "/"),
-            ("PATCH", "/b/k"),
-        ] {
-            let (parts, address) = address(method, path, None);
-            assert!(
-                address.required_permissions(&parts).is_err(),
-                "{method} {path}"
-            );
+    fn the_canonical_head_selects_the_same_call() {
+        for &operation in S3Operation::ALL {
+            let query = format!("{}=1&x-amz-meta-a=a%26acl&x-id=1", operation.subresource());
+            for path in ["/", "/b", "/b/a%2F..%2F%3Fk"] {
+                let mut parts = head(operation.method().as_str(), &format!("{path}?{query}"));
+                if let Ok(target) = S3Target::from_request(&mut parts) {
+                    assert_eq!(S3Call::of(&parts).unwrap(), target.call);
+                }
+            }
         }
     }
 
     #[test]
     fn each_deleted_object_needs_its_own_permission() {
-        let (parts, list) = address("POST", "/b?d%65lete", None);
-        assert_eq!(
-            list.document(&parts.method),
-            Some(PermissionDocument::Deletions)
-        );
+        let mut parts = head("POST", "/b?d%65lete");
+        let list = S3Target::from_request(&mut parts).unwrap();
         let entry =
             Element::parse(b"<Object><Key>k</Key><VersionId>1</VersionId></Object>").unwrap();
         let needed = &list.needed_to_delete(&parts.headers, &entry).unwrap()[0];

@@ -1,31 +1,54 @@
 //! The permissions for requests to S3, with their condition keys. Source:
 //! <https://docs.aws.amazon.com/service-authorization/latest/reference/list_amazons3.html>
 
+use std::collections::BTreeSet;
+
 use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
-use http::request::Parts;
-use http::{HeaderMap, Method};
+use hearth_storage::{COPY_SOURCE, ResourceLevel, S3Operation};
+use http::header::IF_MATCH;
+use http::{HeaderMap, HeaderValue};
 
 use super::resource::Resource;
 use super::s3::{self, Object, S3Target};
-use super::s3_actions::{OF_BUCKETS, OF_HEADERS, OF_OBJECTS, OF_POSTS, Subresource, actions};
 use super::xml::{Element, malformed};
 use super::{REQUEST_TAGS, RequiredPermission, TagKeys, Tags, query_pairs};
 
-/// The query parameters that are known not to be subresources. Any other parameter may select a
-/// different operation on the S3 server.
-const PARAMETERS: &str = "bucket-region continuation-token delete delimiter encoding-type \
-    fetch-owner id key-marker list-type marker max-buckets max-keys max-parts max-uploads \
-    part-number-marker partNumber prefix select-type start-after upload-id-marker \
-    version-id-marker";
-
-/// The headers that are condition keys with the same name.
-const HEADER_KEYS: &str = "if-match if-none-match x-amz-acl x-amz-content-sha256 \
-    x-amz-grant-full-control x-amz-grant-read x-amz-grant-read-acp x-amz-grant-write \
-    x-amz-grant-write-acp x-amz-metadata-directive x-amz-object-ownership \
-    x-amz-server-side-encryption x-amz-server-side-encryption-aws-kms-key-id \
-    x-amz-server-side-encryption-customer-algorithm x-amz-storage-class \
-    x-amz-website-redirect-location";
+/// The condition keys that come from the request. The first ones are headers with their names.
+const REQUEST_KEYS: [&str; 18] = [
+    "s3:if-match",
+    "s3:if-none-match",
+    "s3:x-amz-acl",
+    "s3:x-amz-content-sha256",
+    "s3:x-amz-grant-full-control",
+    "s3:x-amz-grant-read",
+    "s3:x-amz-grant-read-acp",
+    "s3:x-amz-grant-write",
+    "s3:x-amz-grant-write-acp",
+    "s3:x-amz-metadata-directive",
+    "s3:x-amz-object-ownership",
+    "s3:x-amz-server-side-encryption",
+    "s3:x-amz-server-side-encryption-aws-kms-key-id",
+    "s3:x-amz-server-side-encryption-customer-algorithm",
+    "s3:x-amz-storage-class",
+    "s3:x-amz-website-redirect-location",
+    "s3:x-amz-copy-source",
+    "s3:versionid",
+];
+const HEADER_KEY_COUNT: usize = 16;
+/// The headers of new objects that need an action besides `s3:PutObject`, by the starts of their
+/// names.
+const OF_HEADERS: [(&str, &str); 6] = [
+    ("x-amz-acl", "s3:PutObjectAcl"),
+    ("x-amz-grant-", "s3:PutObjectAcl"),
+    ("x-amz-object-lock-legal-hold", "s3:PutObjectLegalHold"),
+    ("x-amz-object-lock-mode", "s3:PutObjectRetention"),
+    (
+        "x-amz-object-lock-retain-until-date",
+        "s3:PutObjectRetention",
+    ),
+    ("x-amz-tagging", "s3:PutObjectTagging"),
+];
 /// The Object Lock headers of a new object, without their `x-amz-` prefix. These are also the names
 /// of their condition keys.
 const LOCK_KEYS: [&str; 3] = [
@@ -37,17 +60,6 @@ const OBJECT_TAGS: TagKeys = TagKeys {
     family: "s3:requestobjecttag/",
     keys: "s3:requestobjecttagkeys",
 };
-
-/// The kind of XML request body that must be parsed to determine a request's permissions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PermissionDocument {
-    /// The list of objects in a `DeleteObjects` request.
-    Deletions,
-    /// The new tags of a bucket or an object.
-    Tags,
-    /// The configuration in a `CreateBucket` request, which may have tags.
-    NewBucket,
-}
 
 /// Returns the permission to write an object without any options.
 pub(super) fn new_object_permission(arn: &str) -> Result<RequiredPermission, ApiError> {
@@ -73,24 +85,31 @@ fn is_true(headers: &HeaderMap, name: &str) -> bool {
 }
 
 /// Returns a permission in a bucket, with the condition keys of headers.
-fn in_bucket(action: &str, bucket: &str, path: &str, headers: &HeaderMap) -> RequiredPermission {
+fn in_bucket(action: &str, bucket: &str, key: &str, headers: &HeaderMap) -> RequiredPermission {
+    let slash = if key.is_empty() { "" } else { "/" };
     let mut needed = RequiredPermission {
         tagged: Some(Resource::Bucket(bucket.to_owned())),
-        ..RequiredPermission::new(action, format!("arn:aws:s3:::{bucket}{path}"))
+        known_keys: &REQUEST_KEYS,
+        ..RequiredPermission::new(action, ["arn:aws:s3:::", bucket, slash, key].concat())
     };
-    for name in HEADER_KEYS.split(' ') {
-        needed.set(&format!("s3:{name}"), header(headers, name));
+    for (name, value) in headers {
+        let mut keys = REQUEST_KEYS[..HEADER_KEY_COUNT].iter();
+        if let Some(key) = keys.find(|key| key.strip_prefix("s3:") == Some(name.as_str())) {
+            needed.add(key, String::from_utf8_lossy(value.as_bytes()));
+        }
     }
-    // Decode the copy source, because the header is percent-encoded but policies contain the plain
-    // text.
-    // Harmless: a copy with a malformed source is rejected when its permissions are determined.
-    let source = Object::from_copy_source(headers).ok().flatten();
-    let source = source.map(|source| match source.version {
-        Some(version) => format!("{}/{}?versionId={version}", source.bucket, source.key),
-        None => format!("{}/{}", source.bucket, source.key),
-    });
-    needed.set("s3:x-amz-copy-source", source);
     needed
+}
+
+/// Returns the action that a header of a new object needs. An ACL for the bucket's owner alone
+/// opens nothing, so it needs none.
+fn action_for_header(name: &str, value: &HeaderValue) -> Option<&'static str> {
+    let is_exempt = match name {
+        "x-amz-acl" => value == "private" || value == "bucket-owner-full-control",
+        _ => name == "x-amz-tagging-directive",
+    };
+    let (_, action) = OF_HEADERS.iter().find(|one| name.starts_with(one.0))?;
+    (!is_exempt).then_some(action)
 }
 
 /// Adds the tags and the lock of a new object.
@@ -104,8 +123,7 @@ fn add_upload_keys(needed: &mut RequiredPermission, headers: &HeaderMap) -> Resu
     let tags: Tags = tags.map(|(k, v)| (k, v.unwrap_or_default())).collect();
     // A copy keeps the tags of its source unless it replaces them.
     let directive = header(headers, "x-amz-tagging-directive");
-    let is_copied =
-        headers.contains_key(s3::COPY_SOURCE) && directive.as_deref() != Some("REPLACE");
+    let is_copied = headers.contains_key(COPY_SOURCE) && directive.as_deref() != Some("REPLACE");
     needed.set_new_tags(
         OBJECT_TAGS,
         if is_copied {
@@ -118,14 +136,28 @@ fn add_upload_keys(needed: &mut RequiredPermission, headers: &HeaderMap) -> Resu
 
 impl Object {
     fn needed(&self, action: &str, headers: &HeaderMap) -> RequiredPermission {
-        let mut needed = in_bucket(action, &self.bucket, &format!("/{}", self.key), headers);
-        needed.set("s3:versionid", self.version.as_deref());
-        needed.acl = Some(format!("/{}", self.path(Some("acl"))));
-        // "PUT Object and DELETE Object" have no `s3:ExistingObjectTag`.
-        if action.starts_with("s3:Get") || action.ends_with("Tagging") || action.ends_with("Acl") {
-            needed.object_tags = Some(format!("/{}", self.path(Some("tagging"))));
+        let mut needed = in_bucket(action, &self.bucket, &self.key, headers);
+        if let Some(version) = &self.version {
+            needed.add("s3:versionid", version);
         }
+        needed.acl = Some(format!("/{}", self.path(Some("acl"))));
+        needed.object = Some(self.clone());
         needed
+    }
+
+    /// Returns the permission to list the object. It decides whether the caller learns that the
+    /// object is missing.
+    pub(super) fn needed_to_list(&self) -> RequiredPermission {
+        let mut needed = in_bucket("s3:ListBucket", &self.bucket, "", &HeaderMap::new());
+        needed.acl = Some(format!("/{}?acl", self.bucket));
+        needed.set("s3:prefix", [&self.key]);
+        needed
+    }
+
+    /// Returns the permission to read the object or its version.
+    fn needed_to_read(&self) -> RequiredPermission {
+        let action = S3Operation::GetObject.action(self.version.is_some());
+        self.needed(action, &HeaderMap::new())
     }
 
     /// Returns the permission to bypass the object's retention, if a request asks for that.
@@ -136,107 +168,32 @@ impl Object {
 }
 
 impl S3Target {
-    fn has(&self, name: &str) -> bool {
-        self.parameter(name).is_some()
+    /// Whether the permissions depend on the request's body. Such a request needs those of
+    /// [`Self::needed_for_tags`], [`Self::needed_to_create`] or [`Self::needed_to_delete`].
+    pub(crate) fn has_permission_document(&self) -> bool {
+        use S3Operation::{CreateBucket, DeleteObjects, PutBucketTagging, PutObjectTagging};
+        matches!(
+            self.operation,
+            CreateBucket | DeleteObjects | PutBucketTagging | PutObjectTagging
+        )
     }
 
-    pub(super) fn object(&self) -> Object {
-        Object {
-            bucket: self.bucket.clone(),
-            key: self.key.clone(),
-            version: self.parameter("versionId").map(str::to_owned),
-        }
-    }
-
-    /// Whether a request is authorized as `CreateBucket`. Servers may ignore a subresource that
-    /// cannot be written, such as `location`.
-    pub fn creates_bucket(&self, method: &Method) -> bool {
-        let is_written = |one: &Subresource| self.has(one.0) && !one.2.is_empty();
-        method == Method::PUT && self.key.is_empty() && !OF_BUCKETS.iter().any(is_written)
-    }
-
-    /// Whether a write to an object may be an upload, a copy or the start of a multipart upload.
-    pub(super) fn creates_object(&self, method: &Method) -> bool {
-        let is_part = self.has("uploadId") && self.has("partNumber");
-        let settings = ["acl", "legal-hold", "retention", "tagging"];
-        match *method {
-            Method::POST => self.has("uploads"),
-            _ => !is_part && !settings.iter().any(|name| self.has(name)),
-        }
-    }
-
-    /// Returns the kind of the request's body, if the permissions depend on it.
-    pub(crate) fn document(&self, method: &Method) -> Option<PermissionDocument> {
-        match *method {
-            Method::POST if self.key.is_empty() && self.has("delete") => {
-                Some(PermissionDocument::Deletions)
-            }
-            Method::PUT if self.has("tagging") => Some(PermissionDocument::Tags),
-            Method::PUT
-                if self.creates_bucket(method) && self.validate_operation(method).is_ok() =>
-            {
-                Some(PermissionDocument::NewBucket)
-            }
-            _ => None,
-        }
-    }
-
-    /// Returns the permissions for a request with a canonical head. A request with a
-    /// [`PermissionDocument`] needs those of [`Self::needed_for_tags`],
-    /// [`Self::needed_to_create`] or [`Self::needed_to_delete`] instead.
+    /// Returns the permissions that follow from the head.
     pub(crate) fn required_permissions(
         &self,
-        parts: &Parts,
+        headers: &HeaderMap,
     ) -> Result<Vec<RequiredPermission>, ApiError> {
-        self.validate_operation(&parts.method)?;
-        if self.bucket.is_empty() {
-            Ok(vec![RequiredPermission::untagged(
-                "s3:ListAllMyBuckets",
-                "*",
-            )])
-        } else if self.key.is_empty() {
-            self.needed_for_bucket(parts)
-        } else {
-            self.needed_for_object(parts)
+        let action = self.operation.action(self.parameter("versionId").is_some());
+        match self.operation.level() {
+            ResourceLevel::Service => Ok(vec![RequiredPermission::untagged(action, "*")]),
+            ResourceLevel::Bucket => Ok(self.needed_for_bucket(action, headers)),
+            ResourceLevel::Object => self.needed_for_object(action, headers),
         }
     }
 
-    /// Rejects a request that may select an operation for which the tables in `s3_actions` have no
-    /// IAM action.
-    pub(crate) fn validate_operation(&self, method: &Method) -> Result<(), ApiError> {
-        let is_read = matches!(*method, Method::GET | Method::HEAD);
-        let is_write = matches!(*method, Method::DELETE | Method::POST | Method::PUT);
-        // Objects and buckets have different subresources with the same name, such as `encryption`.
-        let subresources: [&[_]; 2] = if self.key.is_empty() {
-            [&OF_BUCKETS, &[]]
-        } else {
-            [&OF_OBJECTS, &OF_POSTS]
-        };
-        let subresources = subresources.into_iter().flatten();
-        let known = subresources.map(|one| one.0).chain(PARAMETERS.split(' '));
-        let is_known = |(name, _): &(String, _)| {
-            let is_extension = name.starts_with("x-") || name.starts_with("X-");
-            is_extension || known.clone().any(|known| known == name)
-        };
-        // Allow unknown query parameters on object downloads, because browsers add their own.
-        let is_download = is_read && !self.key.is_empty() && !self.has("annotation");
-        let is_valid = is_read || (is_write && !self.bucket.is_empty());
-        if is_valid && (is_download || self.parameters.iter().all(is_known)) {
-            return Ok(());
-        }
-        Err(ApiError::not_implemented("The operation is not supported."))
-    }
-
-    fn needed_for_bucket(&self, parts: &Parts) -> Result<Vec<RequiredPermission>, ApiError> {
-        let headers = &parts.headers;
-        if parts.method == Method::POST {
-            let text =
-                "An upload form has its signature in its fields, not in a header or the URL.";
-            return Err(ApiError::not_implemented(text));
-        }
-        let usual = ("", "ListBucket", "CreateBucket", "DeleteBucket");
-        let mut actions = actions(&OF_BUCKETS, &parts.method, |name| self.has(name), usual);
-        let is_new_bucket = self.creates_bucket(&parts.method);
+    fn needed_for_bucket(&self, action: &str, headers: &HeaderMap) -> Vec<RequiredPermission> {
+        let mut actions = vec![action];
+        let is_new_bucket = self.operation == S3Operation::CreateBucket;
         if is_new_bucket {
             let is_granted = |name: &http::HeaderName| name.as_str().starts_with("x-amz-grant-");
             let is_shared = header(headers, "x-amz-acl").is_some_and(|acl| acl != "private");
@@ -252,9 +209,9 @@ impl S3Target {
                 (has_ownership, "s3:PutBucketOwnershipControls"),
             ];
             let implied = implied.into_iter().filter(|(is_implied, _)| *is_implied);
-            actions.extend(implied.map(|(_, action)| action.to_owned()));
+            actions.extend(implied.map(|(_, action)| action));
         }
-        let all = actions.iter().map(|action| {
+        let all = actions.into_iter().map(|action| {
             let mut needed = in_bucket(action, &self.bucket, "", headers);
             needed.is_new_bucket = is_new_bucket;
             needed.acl = Some(format!("/{}?acl", self.bucket));
@@ -263,52 +220,49 @@ impl S3Target {
             }
             needed
         });
-        Ok(all.collect())
+        all.collect()
     }
 
-    fn needed_for_object(&self, parts: &Parts) -> Result<Vec<RequiredPermission>, ApiError> {
-        let headers = &parts.headers;
-        let object = self.object();
-        let known: &[_] = match parts.method {
-            Method::POST => &OF_POSTS,
-            _ => &OF_OBJECTS,
-        };
-        let usual = ("", "GetObject", "PutObject", "DeleteObject");
-        let mut actions = actions(known, &parts.method, |name| self.has(name), usual);
-        let is_upload = actions.iter().any(|action| action == "s3:PutObject");
-        if is_upload {
-            // These two ACLs grant no access to other accounts, so they need no extra permission.
-            let needs_permission = |name: &str| {
-                let is_exempt = |value: &http::HeaderValue| {
-                    name == "x-amz-acl"
-                        && (value == "private" || value == "bucket-owner-full-control")
-                };
-                !headers.get_all(name).iter().all(is_exempt)
-            };
-            let sent = OF_HEADERS.iter().filter(|one| needs_permission(one.0));
-            actions.extend(sent.map(|(_, action)| (*action).to_owned()));
-        }
-        // "You must have READ access to the object" to get its attributes.
-        let reads = actions
-            .iter()
-            .filter_map(|one| one.strip_suffix("Attributes"));
-        let reads: Vec<String> = reads.map(str::to_owned).collect();
-        actions.extend(reads);
-        let mut all = Vec::new();
-        for action in actions {
-            let mut needed = object.needed(&action, headers);
-            if is_upload {
-                add_upload_keys(&mut needed, headers)?;
+    fn needed_for_object(
+        &self,
+        action: &str,
+        headers: &HeaderMap,
+    ) -> Result<Vec<RequiredPermission>, ApiError> {
+        let (object, operation) = (self.object(), self.operation);
+        let mut all = vec![object.needed(action, headers)];
+        if operation.creates_object() {
+            let sent = headers.iter();
+            let sent = sent.filter_map(|(name, value)| action_for_header(name.as_str(), value));
+            for action in BTreeSet::from_iter(sent) {
+                all.push(object.needed(action, headers));
             }
-            all.push(needed);
         }
-        all.extend(object.bypass(headers));
-        if let Some(source) = Object::from_copy_source(headers)? {
-            let action = match source.version {
-                Some(_) => "s3:GetObjectVersion",
-                None => "s3:GetObject",
-            };
-            all.push(source.needed(action, &HeaderMap::new()));
+        for needed in all.iter_mut().filter(|_| action == "s3:PutObject") {
+            add_upload_keys(needed, headers)?;
+        }
+        if let Some(source) = &self.source {
+            // Policies have the plain text, and not the encoded header.
+            let version = source.version.as_ref().map(|id| format!("?versionId={id}"));
+            let text = format!(
+                "{}/{}{}",
+                source.bucket,
+                source.key,
+                version.unwrap_or_default()
+            );
+            for needed in &mut all {
+                needed.add("s3:x-amz-copy-source", &text);
+            }
+            all.push(source.needed_to_read());
+        }
+
+        // "You must have READ access to the object" to get its attributes, or to compare its ETag.
+        let is_conditional = matches!(action, "s3:PutObject" | "s3:DeleteObject")
+            && headers.get(IF_MATCH).is_some_and(|etag| etag != "*");
+        if is_conditional || operation == S3Operation::GetObjectAttributes {
+            all.push(object.needed_to_read());
+        }
+        if !operation.is_download() {
+            all.extend(object.bypass(headers));
         }
         Ok(all)
     }
@@ -316,19 +270,15 @@ impl S3Target {
     /// Returns the permissions to set the tags in a `Tagging` document.
     pub(crate) fn needed_for_tags(
         &self,
-        parts: &Parts,
+        headers: &HeaderMap,
         document: &Element,
     ) -> Result<Vec<RequiredPermission>, ApiError> {
-        let (mut all, tags) = (self.required_permissions(parts)?, document.tags()?);
-        let keys = if self.key.is_empty() {
-            REQUEST_TAGS
-        } else {
-            OBJECT_TAGS
+        let action = self.operation.action(self.parameter("versionId").is_some());
+        let (mut all, keys) = match self.operation.level() {
+            ResourceLevel::Object => (vec![self.object().needed(action, headers)], OBJECT_TAGS),
+            _ => (self.needed_for_bucket(action, headers), REQUEST_TAGS),
         };
-        // With a second subresource, the server may not read the document as tags.
-        if all.iter().any(|one| !one.action.ends_with("Tagging")) {
-            return Err(ApiError::not_implemented("The operation is not supported."));
-        }
+        let tags = document.tags()?;
         for needed in &mut all {
             needed.set_new_tags(keys, &tags)?;
         }
@@ -338,14 +288,14 @@ impl S3Target {
     /// Returns the permissions to create a bucket with tags.
     pub(crate) fn needed_to_create(
         &self,
-        parts: &Parts,
+        headers: &HeaderMap,
         tags: &Tags,
     ) -> Result<Vec<RequiredPermission>, ApiError> {
-        let mut all = self.required_permissions(parts)?;
+        let mut all = self.needed_for_bucket(self.operation.action(false), headers);
         if !tags.is_empty() {
             all.push(RequiredPermission {
                 is_new_bucket: true,
-                ..in_bucket("s3:TagResource", &self.bucket, "", &parts.headers)
+                ..in_bucket("s3:TagResource", &self.bucket, "", headers)
             });
         }
         for needed in &mut all {
@@ -376,6 +326,8 @@ impl S3Target {
             Some(_) => &["s3:DeleteObjectVersion"],
         };
         let all = actions.iter().map(|action| object.needed(action, headers));
-        Ok(all.chain(object.bypass(headers)).collect())
+        let is_conditional = entry.member("ETag")?.is_some_and(|etag| etag != "*");
+        let read = is_conditional.then(|| object.needed_to_read());
+        Ok(all.chain(read).chain(object.bypass(headers)).collect())
     }
 }

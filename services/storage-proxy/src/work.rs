@@ -79,7 +79,7 @@ impl PolicyCosts {
         let values = values.filter_map(|(key, value)| Some(self.keys.get(key)?.of(value)));
         self.action.of(&needed.action)
             + self.resource.of(&needed.resource)
-            + self.lookups * needed.context.len()
+            + self.lookups * (needed.context.len() + needed.known_keys.len())
             + values.sum::<usize>()
     }
 }
@@ -100,7 +100,7 @@ impl PolicyWork {
         costs: impl FnOnce() -> PolicyCosts,
     ) -> Result<(), ApiError> {
         let values = needed.context.iter().map(|(_, value)| 8 + value.len());
-        self.bytes += needed.resource.len() + values.sum::<usize>();
+        self.bytes += needed.resource.len() + values.sum::<usize>() + 32 * needed.known_keys.len();
         if self.bytes > UNCOUNTED_BYTES {
             self.steps += self.costs.get_or_insert_with(costs).steps(needed);
         }

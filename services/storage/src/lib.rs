@@ -30,7 +30,10 @@ use hearth_node::listen::ListenError;
 
 pub use self::dynamodb::TableOwner;
 pub use self::json::ParsedInput;
-pub use self::s3::{ContentOptions, ObjectServerOptions};
+pub use self::s3::{
+    COPY_SOURCE, ContentOptions, ObjectServerOptions, QueryParameters, ResourceLevel, S3Call,
+    S3Operation,
+};
 pub use self::services::{ResponseBody, Storage};
 pub use self::space::MANAGEMENT;
 pub use self::store::restore::StoreState;

@@ -358,6 +358,24 @@ mod tests {
         assert_eq!(storage.usage().await.unwrap(), BTreeMap::new());
     }
 
+    /// `MethodNotAllowed` would mean that the s3s crate selects another operation.
+    #[tokio::test]
+    async fn every_operation_reaches_its_handler() {
+        let dir = tempfile::tempdir().unwrap();
+        let storage = open(dir.path()).await;
+        for &operation in crate::S3Operation::ALL {
+            let request = crate::s3::call::tests::request_for(operation);
+            let (status, text) = send(&storage, request, "").await;
+            let is_missing =
+                ["GetObjectTorrent", "PutBucketReplication"].contains(&operation.name());
+            assert_eq!(
+                [405, 501].contains(&status),
+                is_missing,
+                "{operation:?}: {text}"
+            );
+        }
+    }
+
     /// The gateway authorizes a request by its URL, so its content type must not make it an upload.
     #[tokio::test]
     async fn a_form_is_no_upload() {

@@ -98,7 +98,7 @@ def test_a_read_only_subresource_does_not_avoid_the_owner_of_a_bucket(cluster, r
     red.root.s3.create_bucket(Bucket="taken")
     endpoint, path = cluster.info["endpoint"], "/taken?location"
     response = ask(endpoint, path, "PUT", headers=signed_headers(blue, endpoint + path, "s3", "PUT"))
-    assert response.status == 409
+    assert response.status == 405
 
 
 def test_an_api_invokes_a_function_of_another_account_that_permits_it(cluster, red, blue):

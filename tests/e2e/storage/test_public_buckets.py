@@ -180,8 +180,8 @@ def test_anonymous_clients_get_what_the_bucket_policy_allows_to_everybody(cluste
         ("DELETE", "?policy"),
     ]:
         assert status(method, path) == 403, (method, path)
-    # The key does not exist, or it is rejected for an external server.
-    assert status("GET", "/open/../private") in (400, 404)
+    # The key does not exist, which the client may not know, or it is rejected for an external server.
+    assert status("GET", "/open/../private") in (400, 403)
     assert status("GET", "/open/a?response-content-type=text/html") == 400
     assert status("PUT", "/drop/copy", x_amz_copy_source=f"{bucket}/private") == 403
     s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration={"RestrictPublicBuckets": True})

@@ -14,7 +14,7 @@ use http::{HeaderMap, Method, Response, StatusCode};
 use crate::app::App;
 use crate::buckets::ObjectRequest;
 use crate::proxy::lookup;
-use crate::proxy::s3::{S3Target, encoded_key};
+use crate::proxy::s3::{S3Url, encoded_key};
 use crate::proxy::website::{PageRequest, Website};
 
 /// The client headers that are forwarded in the object request.
@@ -33,7 +33,7 @@ pub(in crate::http) async fn serve(
     app: &Arc<App>,
     cx: Result<Context, ApiError>,
     request: PageRequest<'_>,
-    address: &S3Target,
+    address: &S3Url,
     head: &Parts,
 ) -> Response<Body> {
     let page = async {

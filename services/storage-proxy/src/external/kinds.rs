@@ -219,8 +219,10 @@ pub(super) fn remove_transitions(lifecycle: &mut Element) {
 
 #[cfg(test)]
 mod tests {
+    use hearth_storage::{ResourceLevel, S3Operation};
+    use http::Method;
+
     use super::*;
-    use crate::s3_actions::OF_BUCKETS;
 
     fn validate(name: &str, content: &str) -> Result<Option<String>, ApiError> {
         let kind = Kind::find(name).unwrap();
@@ -229,13 +231,23 @@ mod tests {
 
     #[test]
     fn every_subresource_that_can_be_written_is_in_the_table() {
-        for (name, _, write, delete) in OF_BUCKETS {
+        let all = S3Operation::ALL.iter();
+        let all = all.filter(|one| one.level() == ResourceLevel::Bucket);
+        for name in all
+            .clone()
+            .map(|one| one.subresource())
+            .filter(|name| !name.is_empty())
+        {
+            let has = |method: Method| {
+                let mut all = all.clone();
+                all.any(|one| one.subresource() == name && one.method() == method)
+            };
             let kind = Kind::find(name);
             // `hearth_s3events` serves the notifications.
-            let is_setting = !write.is_empty() && name != "notification";
+            let is_setting = has(Method::PUT) && name != "notification";
             assert_eq!(kind.is_some(), is_setting, "{name}");
             let is_deletable = kind.is_some_and(Kind::is_deletable);
-            assert_eq!(is_deletable, !delete.is_empty(), "{name}");
+            assert_eq!(is_deletable, has(Method::DELETE), "{name}");
         }
     }
 

@@ -19,13 +19,12 @@ use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::{ApiError, ErrorCode};
 use hearth_kit::Context;
 use hearth_s3events::{BucketSettings, forget_bucket};
+use hearth_storage::{S3Call, S3Operation};
 use http::header::{CONTENT_TYPE, HeaderValue, ORIGIN};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 
 use super::lookup::s3_request;
-use super::s3::S3Target;
-use super::s3_actions::OF_BUCKETS;
 use super::xml::Element;
 use crate::ProxyHost;
 use crate::buckets::{read_document, read_request_document};
@@ -52,7 +51,7 @@ struct Bucket<'a> {
     app: &'a dyn ProxyHost,
     /// A context in the account that owns the bucket.
     cx: Context,
-    target: S3Target,
+    target: Arc<S3Call>,
     settings: Arc<BucketSettings>,
     /// Whether the bucket was created or configured through Hearth, which proves that it exists.
     is_known: bool,
@@ -64,7 +63,7 @@ pub(super) async fn send(
     request: Request<Body>,
 ) -> Result<Response<Body>, ApiError> {
     let (mut head, body) = request.into_parts();
-    let target = S3Target::from_request(&head, None)?;
+    let target = S3Call::of(&head)?;
     if target.bucket.is_empty() {
         return super::pass(app, Service::S3, Request::from_parts(head, body)).await;
     }
@@ -149,7 +148,6 @@ impl Bucket<'_> {
     async fn serve(&self, mut head: Parts, mut body: Body) -> Result<Response<Body>, ApiError> {
         let is_write = !matches!(head.method, Method::GET | Method::HEAD);
         if is_write {
-            self.target.validate_operation(&head.method)?;
             body = acls::check(self, &head, body).await?;
         }
         if !self.target.key.is_empty() {
@@ -162,14 +160,11 @@ impl Bucket<'_> {
             }
             return self.pass_for_object(head, body).await;
         }
-        let names = OF_BUCKETS.iter().map(|subresource| subresource.0);
-        let names = names.filter(|name| self.target.parameter(name).is_some());
-        match (&names.collect::<Vec<_>>()[..], head.method.clone()) {
-            ([], Method::PUT) => self.create(head, body).await,
-            ([], Method::DELETE) => self.delete(head, body).await,
-            ([], _) | ([_], Method::HEAD) => self.pass(head, body).await,
-            ([name], _) => self.serve_subresource(name, head, body).await,
-            _ => Err(not_implemented("A request can have only one subresource.")),
+        match (self.target.operation, self.target.operation.subresource()) {
+            (S3Operation::CreateBucket, _) => self.create(head, body).await,
+            (S3Operation::DeleteBucket, _) => self.delete(head, body).await,
+            (S3Operation::DeleteObjects, _) | (_, "") => self.pass(head, body).await,
+            (_, name) => self.serve_subresource(name, head, body).await,
         }
     }
 

@@ -6,11 +6,10 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Method, StatusCode, Uri};
-use percent_encoding::percent_decode_str;
-use s3s::{Body, S3Error, S3Response, S3Result, s3_error};
+use http::{Method, Response, StatusCode};
+use s3s::{Body, S3Error, S3Result, s3_error};
 
+use super::call::{S3Call, S3Operation};
 use super::error::{self, malformed_xml};
 use super::store::BucketStore;
 use super::{buckets, documents, settings};
@@ -33,7 +32,7 @@ const ALL_MAX: i64 = 1_000;
 /// The longest id. It is part of a key in the store, whose size is limited.
 const ID_MAX_BYTES: usize = 1_024;
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) struct ConfigurationRequest {
     bucket: String,
     kind: &'static str,
@@ -63,30 +62,26 @@ fn element(document: &[u8]) -> String {
     rest.unwrap_or(&text).trim().to_owned()
 }
 
-fn document(text: String) -> S3Response<Body> {
-    let mut response = S3Response::new(Body::from(text));
-    let form = HeaderValue::from_static("application/xml");
-    response.headers.insert(CONTENT_TYPE, form);
-    response
+fn document(text: String) -> Response<Body> {
+    settings::document_response("application/xml", text.into_bytes())
+}
+
+pub(super) fn is_configuration(operation: S3Operation) -> bool {
+    KINDS
+        .iter()
+        .any(|(kind, _)| *kind == operation.subresource())
 }
 
 impl ConfigurationRequest {
-    pub(super) fn of(uri: &Uri) -> Option<Self> {
-        let query = uri.query()?;
-        let value = |name: &str| {
-            let mut pairs = query
-                .split('&')
-                .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-            let (_, value) = pairs.find(|(known, _)| *known == name)?;
-            Some(percent_decode_str(value).decode_utf8_lossy().into_owned())
-        };
-        let (kind, list) = KINDS.into_iter().find(|(kind, _)| value(kind).is_some())?;
+    pub(super) fn of(call: &S3Call) -> Option<Self> {
+        let subresource = call.operation.subresource();
+        let (kind, list) = KINDS.into_iter().find(|(kind, _)| *kind == subresource)?;
         Some(Self {
-            bucket: settings::bucket_of(uri)?.to_owned(),
+            bucket: call.bucket.clone(),
             kind,
             list,
-            id: value("id"),
-            token: value("continuation-token"),
+            id: call.parameter("id").map(str::to_owned),
+            token: call.parameter("continuation-token").map(str::to_owned),
         })
     }
 
@@ -95,7 +90,7 @@ impl ConfigurationRequest {
         store: &Arc<BucketStore>,
         method: &Method,
         body: Body,
-    ) -> S3Result<S3Response<Body>> {
+    ) -> S3Result<Response<Body>> {
         let Some(id) = self.id.clone() else {
             return match *method {
                 Method::GET => self.listed(store).await,
@@ -140,13 +135,10 @@ impl ConfigurationRequest {
             settings::write(tx, &bucket, &name, new)
         });
         changed.await?;
-        Ok(S3Response::with_status(
-            Body::empty(),
-            StatusCode::NO_CONTENT,
-        ))
+        Ok(settings::empty_response(StatusCode::NO_CONTENT))
     }
 
-    async fn listed(self, store: &Arc<BucketStore>) -> S3Result<S3Response<Body>> {
+    async fn listed(self, store: &Arc<BucketStore>) -> S3Result<Response<Body>> {
         let after = match &self.token {
             None => String::new(),
             Some(token) => {
@@ -185,20 +177,5 @@ impl ConfigurationRequest {
         text.extend(found.iter().map(|(_, document)| element(document)));
         text.push_str(&format!("</{}>", self.list));
         Ok(document(text))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_request_is_for_one_configuration_or_for_the_list() {
-        let of = |uri: &str| ConfigurationRequest::of(&uri.parse().unwrap());
-        let one = of("/b?metrics&id=a%20b").unwrap();
-        assert_eq!((one.kind, one.id.as_deref()), ("metrics", Some("a b")));
-        assert_eq!(of("/b?inventory").unwrap().id, None);
-        assert_eq!(of("/b/k?metrics&id=a"), None);
-        assert_eq!(of("/b?prefix=metrics"), None);
     }
 }

@@ -6,7 +6,6 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use hearth_node::credentials::Vault;
 use hearth_node::random::SharedRandom;
-use http::{HeaderMap, Method};
 use s3s::dto::ServerSideEncryption;
 use s3s::{S3Error, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
@@ -121,16 +120,11 @@ pub(super) fn check_single_encryption(
     }
 }
 
-/// Rejects the encryption header of uploads in a download: "If you include the header in a
-/// GetObject request [...], you'll get an HTTP 400 Bad Request error."
-pub(super) fn check_download(method: &Method, headers: &HeaderMap) -> S3Result<()> {
-    match headers.get(ARGUMENT) {
-        Some(value) if matches!(*method, Method::GET | Method::HEAD) => Err(invalid(
-            "x-amz-server-side-encryption header is not supported for this operation.",
-            &String::from_utf8_lossy(value.as_bytes()),
-        )),
-        _ => Ok(()),
-    }
+/// Returns the error for the encryption header of uploads in a download: "If you include the header
+/// in a GetObject request [...], you'll get an HTTP 400 Bad Request error."
+pub(super) fn not_for_downloads(value: &str) -> S3Error {
+    let text = "x-amz-server-side-encryption header is not supported for this operation.";
+    invalid(text, value)
 }
 
 /// Returns the secret of an object's file. `None` means the cluster's secret.

@@ -520,6 +520,17 @@ impl DeclaredDigests {
     }
 }
 
+impl ChecksumValue {
+    /// A composite checksum ends with the number of parts.
+    pub(super) fn kind(&self) -> ChecksumType {
+        ChecksumType::from_static(if self.value.contains('-') {
+            ChecksumType::COMPOSITE
+        } else {
+            ChecksumType::FULL_OBJECT
+        })
+    }
+}
+
 impl From<&ChecksumValue> for Checksum {
     fn from(sum: &ChecksumValue) -> Self {
         let mut checksum = Self::default();
@@ -531,12 +542,7 @@ impl From<&ChecksumValue> for Checksum {
             _ => &mut checksum.checksum_crc64nvme,
         };
         *field = Some(sum.value.clone());
-        // A composite checksum ends with the number of parts.
-        checksum.checksum_type = Some(ChecksumType::from_static(if sum.value.contains('-') {
-            ChecksumType::COMPOSITE
-        } else {
-            ChecksumType::FULL_OBJECT
-        }));
+        checksum.checksum_type = Some(sum.kind());
         checksum
     }
 }

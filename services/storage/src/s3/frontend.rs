@@ -5,19 +5,22 @@
 use std::sync::Arc;
 
 use hearth_aws_protocol::cors::{CorsRequest, CorsRule};
+use hearth_aws_protocol::other_service::UnmodeledService;
 use http::header::CONNECTION;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use s3s::dto::CORSConfiguration;
+use s3s::path::check_bucket_name;
 use s3s::service::S3Service;
 use s3s::xml::{Deserialize as _, Deserializer};
-use s3s::{Body, S3Error, S3Result};
+use s3s::{Body, S3Error, s3_error};
 use tracing::warn;
 
 use super::body::RequestBody;
-use super::responses::{RequestSubject, check_owner, take_headers};
+use super::call::{S3Call, S3Operation};
+use super::responses::{RequestSubject, take_headers};
 use super::store::{BucketStore, REQUEST_OWNER};
-use super::{error, settings};
+use super::{download, error, settings};
 use crate::services::{StorageBody, boxed};
 
 /// The S3 service.
@@ -67,62 +70,84 @@ impl S3Frontend {
 
     pub(crate) async fn call(&self, request: Request<StorageBody>) -> Response<StorageBody> {
         let (mut head, body) = request.into_parts();
-        take_headers(&mut head);
-        let (subject, is_head) = (RequestSubject::of(&head), head.method == Method::HEAD);
+        let id = self.store.node_env.random.uuid();
+        let call = match S3Call::of(&head) {
+            Ok(call) => call,
+            Err(error) => {
+                let response = UnmodeledService::s3().error_response(&error, &id);
+                return response.map(|document| boxed(Body::from(document)));
+            }
+        };
+        take_headers(&call, &mut head.headers);
+        let subject = RequestSubject::of(&call, &head.headers);
         let owner = self.store.space.owner(&head.headers);
 
+        let responding = REQUEST_OWNER.scope(owner, self.respond(&call, head, body));
+        let mut response = responding.await;
+        if call.operation.method() == Method::HEAD || response.status() == StatusCode::NOT_MODIFIED
+        {
+            *response.body_mut() = Body::empty();
+        }
+        subject.complete(response, &id).map(boxed)
+    }
+
+    async fn respond(&self, call: &S3Call, head: Parts, body: StorageBody) -> Response<Body> {
+        let cors = CorsRequest::new(&head.method, &head.headers);
+        let allowed = match &cors {
+            Some(cors) => Box::pin(self.headers(call.bucket.clone(), cors)).await,
+            None => None,
+        };
+        let mut response = if call.operation == S3Operation::Preflight {
+            let method = cors.as_ref().map_or("OPTIONS", |cors| &cors.method);
+            match allowed {
+                Some(_) => Response::new(Body::empty()),
+                None => error_response(cors_rejection(method)),
+            }
+        } else if !call.bucket.is_empty() && !check_bucket_name(&call.bucket) {
+            error_response(s3_error!(
+                InvalidBucketName,
+                "The specified bucket is not valid."
+            ))
+        } else if call.operation.is_download() {
+            let response = download::respond(&self.store, call, &head.headers).await;
+            response.unwrap_or_else(error_response)
+        } else {
+            Box::pin(self.respond_with_body(call, head, body)).await
+        };
+        if let Some(allowed) = allowed {
+            response.headers_mut().extend(allowed);
+        }
+        response
+    }
+
+    /// Executes an operation, and reads the rest of its body if it fails.
+    async fn respond_with_body(
+        &self,
+        call: &S3Call,
+        mut head: Parts,
+        body: StorageBody,
+    ) -> Response<Body> {
         let (mut response, is_read) = match RequestBody::new(&mut head.headers, body) {
             Ok(body) => {
-                let responding = Box::pin(self.respond(head, Body::http_body(body.clone())));
-                let response = REQUEST_OWNER.scope(owner, responding).await;
-                let response = response.unwrap_or_else(error_response);
+                let response = self.execute(call, head, Body::http_body(body.clone()));
+                let response = response.await.unwrap_or_else(error_response);
                 let is_read = response.status().is_success() || body.drain().await;
                 (response, is_read)
             }
             Err(error) => (error_response(error), false),
         };
-
         if !is_read {
             let close = HeaderValue::from_static("close");
             response.headers_mut().insert(CONNECTION, close);
         }
-        if is_head || response.status() == StatusCode::NOT_MODIFIED {
-            *response.body_mut() = Body::empty();
-        }
-        let id = self.store.node_env.random.uuid();
-        subject.complete(response, &id).map(boxed)
+        response
     }
+}
 
-    async fn respond(&self, head: Parts, body: Body) -> S3Result<Response<Body>> {
-        check_owner(&head, &self.store.account)?;
-        let bucket = head.uri.path().split('/').nth(1);
-        let bucket = bucket.filter(|name| !name.is_empty()).map(str::to_owned);
-        let Some((requested, bucket)) = CorsRequest::new(&head.method, &head.headers).zip(bucket)
-        else {
-            return self.execute(head, body).await;
-        };
-
-        let headers = self.headers(bucket, &requested).await;
-        let mut response = match (requested.is_preflight, &headers) {
-            (false, _) => self
-                .execute(head, body)
-                .await
-                .unwrap_or_else(error_response),
-            (true, Some(_)) => Response::new(Body::empty()),
-            (true, None) => {
-                let text = "CORSResponse: This CORS request is not allowed. This is usually \
-                    because the evalution of Origin, request method / \
-                    Access-Control-Request-Method or Access-Control-Request-Headers are not \
-                    whitelisted by the resource's CORS spec.";
-                let rejected = error::custom_error("AccessForbidden", StatusCode::FORBIDDEN, text);
-                let elements = [
-                    ("Method", requested.method.as_str()),
-                    ("ResourceType", "OBJECT"),
-                ];
-                return Err(error::with(rejected, elements));
-            }
-        };
-        response.headers_mut().extend(headers.unwrap_or_default());
-        Ok(response)
-    }
+fn cors_rejection(method: &str) -> S3Error {
+    let text = "CORSResponse: This CORS request is not allowed. This is usually because the \
+        evalution of Origin, request method / Access-Control-Request-Method or \
+        Access-Control-Request-Headers are not whitelisted by the resource's CORS spec.";
+    let rejected = error::custom_error("AccessForbidden", StatusCode::FORBIDDEN, text);
+    error::with(rejected, [("Method", method), ("ResourceType", "OBJECT")])
 }

@@ -1,5 +1,7 @@
-//! S3: buckets and objects in the store. The crate s3s reads requests and writes responses; the
-//! table below names the handler of each operation.
+//! S3: buckets and objects in the store.
+//! - `call` selects the operation of a request. `download` and `settings` serve theirs directly. For
+//!   the others, the crate s3s reads the input and writes the output, and the table below names the
+//!   handlers.
 //! - `tables` is the index, and `store` has its transactions and locks.
 //! - `files` writes and reads the contents of objects, which `encryption` protects.
 //! - `contents` stores them, `garbage` deletes them, and `backups` copies them.
@@ -14,12 +16,14 @@ mod archive;
 mod backups;
 mod body;
 mod buckets;
+pub(crate) mod call;
 mod completion;
 mod configurations;
 mod contents;
 mod customer_keys;
 mod deletions;
 mod documents;
+mod download;
 mod encryption;
 mod error;
 mod expiry;
@@ -56,6 +60,7 @@ use s3s::dto::*;
 use s3s::service::S3ServiceBuilder;
 use s3s::{S3, S3Request, S3Response, S3Result};
 
+pub use self::call::{COPY_SOURCE, QueryParameters, ResourceLevel, S3Call, S3Operation};
 pub use self::contents::ContentOptions;
 pub(crate) use self::contents::Contents;
 use self::error::RequestError;
@@ -82,9 +87,7 @@ pub(crate) async fn open(
         RequestError::Store(error) => StartError::Store(error),
         other => StartError::Database(std::io::Error::from(other).to_string()),
     })?);
-    let mut operations = S3ServiceBuilder::new(S3Operations(Arc::clone(&store)));
-    operations.set_route(settings::SettingsRoute(Arc::clone(&store)));
-    let s3 = operations.build();
+    let s3 = S3ServiceBuilder::new(S3Operations(Arc::clone(&store))).build();
     Ok(S3Frontend { s3, store })
 }
 
@@ -115,15 +118,23 @@ impl<T> HandlerOutput<T> for S3Response<T> {
     }
 }
 
+/// Rejects a request in which the s3s crate sees another operation than the one that was authorized.
+fn expect<T>(request: &S3Request<T>, operation: S3Operation) -> S3Result<()> {
+    if request.extensions.get() == Some(&operation) {
+        return Ok(());
+    }
+    Err(s3s::s3_error!(MethodNotAllowed))
+}
+
 macro_rules! operations {
-    ($($operation:ident($Input:ident) -> $Output:ident = $handler:path;)*) => {
+    ($($Name:ident: $operation:ident($Input:ident) -> $Output:ident = $handler:path;)*) => {
         #[async_trait::async_trait]
         impl S3 for S3Operations {
             $(async fn $operation(
                 &self,
                 request: S3Request<$Input>,
             ) -> S3Result<S3Response<$Output>> {
-                customer_keys::check_download(&request.method, &request.headers)?;
+                expect(&request, S3Operation::$Name)?;
                 $handler(&self.0, request.input).await.map(HandlerOutput::respond)
             })*
 
@@ -138,8 +149,10 @@ macro_rules! operations {
 
             async fn put_object(
                 &self,
-                S3Request { mut input, headers, .. }: S3Request<PutObjectInput>,
+                request: S3Request<PutObjectInput>,
             ) -> S3Result<S3Response<PutObjectOutput>> {
+                expect(&request, S3Operation::PutObject)?;
+                let S3Request { mut input, headers, .. } = request;
                 let algorithm = objects::trailer_algorithm(&headers);
                 input.checksum_algorithm = input.checksum_algorithm.or(algorithm);
                 objects::put(&self.0, input, RawHeaders::of(&headers)).await.map(S3Response::new)
@@ -147,8 +160,10 @@ macro_rules! operations {
 
             async fn upload_part(
                 &self,
-                S3Request { mut input, headers, .. }: S3Request<UploadPartInput>,
+                request: S3Request<UploadPartInput>,
             ) -> S3Result<S3Response<UploadPartOutput>> {
+                expect(&request, S3Operation::UploadPart)?;
+                let S3Request { mut input, headers, .. } = request;
                 let algorithm = objects::trailer_algorithm(&headers);
                 input.checksum_algorithm = input.checksum_algorithm.or(algorithm);
                 uploads::put_part(&self.0, input).await.map(S3Response::new)
@@ -158,6 +173,7 @@ macro_rules! operations {
                 &self,
                 request: S3Request<CreateMultipartUploadInput>,
             ) -> S3Result<S3Response<CreateMultipartUploadOutput>> {
+                expect(&request, S3Operation::CreateMultipartUpload)?;
                 let raw = RawHeaders::of(&request.headers);
                 uploads::create(&self.0, request.input, raw).await.map(S3Response::new)
             }
@@ -168,6 +184,7 @@ macro_rules! operations {
                 &self,
                 request: S3Request<CopyObjectInput>,
             ) -> S3Result<S3Response<CopyObjectOutput>> {
+                expect(&request, S3Operation::CopyObject)?;
                 let condition = versions::WriteCondition::of(&request.headers)?;
                 let raw = RawHeaders::of(&request.headers);
                 let copied = objects::copy(&self.0, request.input, raw, condition).await;
@@ -178,36 +195,34 @@ macro_rules! operations {
 }
 
 operations! {
-    list_buckets(ListBucketsInput) -> ListBucketsOutput = buckets::list;
-    create_bucket(CreateBucketInput) -> CreateBucketOutput = buckets::create;
-    head_bucket(HeadBucketInput) -> HeadBucketOutput = buckets::head;
-    delete_bucket(DeleteBucketInput) -> DeleteBucketOutput = buckets::delete;
-    get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput = buckets::location;
-    get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput = buckets::get_versioning;
-    put_bucket_versioning(PutBucketVersioningInput) -> PutBucketVersioningOutput = buckets::put_versioning;
-    get_bucket_acl(GetBucketAclInput) -> GetBucketAclOutput = acls::of_bucket;
-    put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput = acls::put_bucket;
-    get_object_acl(GetObjectAclInput) -> GetObjectAclOutput = acls::of_object;
-    put_object_acl(PutObjectAclInput) -> PutObjectAclOutput = acls::put_object;
-    list_objects(ListObjectsInput) -> ListObjectsOutput = lists::objects;
-    list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output = lists::objects_v2;
-    list_object_versions(ListObjectVersionsInput) -> ListObjectVersionsOutput = lists::all_versions;
-    get_object(GetObjectInput) -> GetObjectOutput = reading::get;
-    head_object(HeadObjectInput) -> HeadObjectOutput = reading::head;
-    get_object_attributes(GetObjectAttributesInput) -> GetObjectAttributesOutput = parts::attributes_of;
-    restore_object(RestoreObjectInput) -> RestoreObjectOutput = archive::restore;
-    get_object_retention(GetObjectRetentionInput) -> GetObjectRetentionOutput = locks::retention;
-    put_object_retention(PutObjectRetentionInput) -> PutObjectRetentionOutput = locks::put_retention;
-    get_object_legal_hold(GetObjectLegalHoldInput) -> GetObjectLegalHoldOutput = locks::hold;
-    put_object_legal_hold(PutObjectLegalHoldInput) -> PutObjectLegalHoldOutput = locks::put_hold;
-    delete_object(DeleteObjectInput) -> DeleteObjectOutput = deletions::delete;
-    delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput = deletions::delete_several;
-    get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput = tags::get;
-    put_object_tagging(PutObjectTaggingInput) -> PutObjectTaggingOutput = tags::put;
-    delete_object_tagging(DeleteObjectTaggingInput) -> DeleteObjectTaggingOutput = tags::delete;
-    upload_part_copy(UploadPartCopyInput) -> UploadPartCopyOutput = uploads::copy_part;
-    complete_multipart_upload(CompleteMultipartUploadInput) -> CompleteMultipartUploadOutput = completion::complete;
-    abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput = uploads::abort;
-    list_parts(ListPartsInput) -> ListPartsOutput = upload_lists::of_parts;
-    list_multipart_uploads(ListMultipartUploadsInput) -> ListMultipartUploadsOutput = upload_lists::of_uploads;
+    ListBuckets: list_buckets(ListBucketsInput) -> ListBucketsOutput = buckets::list;
+    CreateBucket: create_bucket(CreateBucketInput) -> CreateBucketOutput = buckets::create;
+    HeadBucket: head_bucket(HeadBucketInput) -> HeadBucketOutput = buckets::head;
+    DeleteBucket: delete_bucket(DeleteBucketInput) -> DeleteBucketOutput = buckets::delete;
+    GetBucketLocation: get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput = buckets::location;
+    GetBucketVersioning: get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput = buckets::get_versioning;
+    PutBucketVersioning: put_bucket_versioning(PutBucketVersioningInput) -> PutBucketVersioningOutput = buckets::put_versioning;
+    GetBucketAcl: get_bucket_acl(GetBucketAclInput) -> GetBucketAclOutput = acls::of_bucket;
+    PutBucketAcl: put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput = acls::put_bucket;
+    GetObjectAcl: get_object_acl(GetObjectAclInput) -> GetObjectAclOutput = acls::of_object;
+    PutObjectAcl: put_object_acl(PutObjectAclInput) -> PutObjectAclOutput = acls::put_object;
+    ListObjects: list_objects(ListObjectsInput) -> ListObjectsOutput = lists::objects;
+    ListObjectsV2: list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output = lists::objects_v2;
+    ListObjectVersions: list_object_versions(ListObjectVersionsInput) -> ListObjectVersionsOutput = lists::all_versions;
+    GetObjectAttributes: get_object_attributes(GetObjectAttributesInput) -> GetObjectAttributesOutput = parts::attributes_of;
+    RestoreObject: restore_object(RestoreObjectInput) -> RestoreObjectOutput = archive::restore;
+    GetObjectRetention: get_object_retention(GetObjectRetentionInput) -> GetObjectRetentionOutput = locks::retention;
+    PutObjectRetention: put_object_retention(PutObjectRetentionInput) -> PutObjectRetentionOutput = locks::put_retention;
+    GetObjectLegalHold: get_object_legal_hold(GetObjectLegalHoldInput) -> GetObjectLegalHoldOutput = locks::hold;
+    PutObjectLegalHold: put_object_legal_hold(PutObjectLegalHoldInput) -> PutObjectLegalHoldOutput = locks::put_hold;
+    DeleteObject: delete_object(DeleteObjectInput) -> DeleteObjectOutput = deletions::delete;
+    DeleteObjects: delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput = deletions::delete_several;
+    GetObjectTagging: get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput = tags::get;
+    PutObjectTagging: put_object_tagging(PutObjectTaggingInput) -> PutObjectTaggingOutput = tags::put;
+    DeleteObjectTagging: delete_object_tagging(DeleteObjectTaggingInput) -> DeleteObjectTaggingOutput = tags::delete;
+    UploadPartCopy: upload_part_copy(UploadPartCopyInput) -> UploadPartCopyOutput = uploads::copy_part;
+    CompleteMultipartUpload: complete_multipart_upload(CompleteMultipartUploadInput) -> CompleteMultipartUploadOutput = completion::complete;
+    AbortMultipartUpload: abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput = uploads::abort;
+    ListParts: list_parts(ListPartsInput) -> ListPartsOutput = upload_lists::of_parts;
+    ListMultipartUploads: list_multipart_uploads(ListMultipartUploadsInput) -> ListMultipartUploadsOutput = upload_lists::of_uploads;
 }

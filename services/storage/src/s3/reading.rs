@@ -1,28 +1,21 @@
-//! Reading objects: whole, by range and by part.
+//! Finding an object and opening its files: whole, by range and by part.
 
-use std::io;
 use std::sync::Arc;
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
-use http::header::{
-    CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_TYPE, ETAG,
-    EXPIRES,
-};
-use http::{HeaderMap, HeaderName, HeaderValue};
-use http_body_util::StreamBody;
-use hyper::body::Frame;
-use s3s::dto::*;
-use s3s::{Body, S3Error, S3Response, S3Result, s3_error};
+use http::header::{CACHE_CONTROL, ETAG};
+use http::{HeaderMap, HeaderValue};
+use s3s::dto::{ETagCondition, Range, Timestamp};
+use s3s::{S3Error, S3Result, s3_error};
 
-use super::customer_keys::{self, CustomerKey, EncryptionInfo, customer_key};
+use super::customer_keys::{self, CustomerKey};
 use super::encryption::FileSecret;
 use super::error::{self, RequestError};
-use super::files::{ObjectReader, PieceStream};
+use super::files::{FileStore, ObjectReader, PieceStream};
 use super::objects::precondition_failed;
 use super::parts::SelectedPart;
 use super::store::{BucketStore, turn_owner};
-use super::versions::{Attributes, KeyState, Version, timestamp};
-use super::{archive, lifecycle, metadata, parts, uploads};
+use super::versions::{KeyState, Version, timestamp};
+use super::{lifecycle, parts, uploads};
 use crate::store::Transaction;
 
 /// The conditions of a request to read an object.
@@ -93,7 +86,7 @@ pub(super) enum ByteSelection {
 }
 
 impl ByteSelection {
-    fn of(range: Option<Range>, part: Option<i32>) -> S3Result<Self> {
+    pub(super) fn of(range: Option<Range>, part: Option<i32>) -> S3Result<Self> {
         match (range, part) {
             (None, None) => Ok(Self::All),
             (Some(range), None) => Ok(Self::Range(range)),
@@ -147,8 +140,8 @@ pub(super) struct OpenedObject<T = ObjectReader> {
     pub(super) version: Version,
     pub(super) version_id: Option<String>,
     pub(super) range: std::ops::Range<u64>,
-    part: Option<SelectedPart>,
-    expiration: Option<String>,
+    pub(super) part: Option<SelectedPart>,
+    pub(super) expiration: Option<String>,
     /// The data that was read in the same snapshot as the version.
     pub(super) detail: T,
 }
@@ -158,6 +151,7 @@ pub(super) struct ObjectSnapshot<'a, 'b> {
     pub(super) tx: &'a Transaction<'b>,
     pub(super) bucket: &'a str,
     pub(super) version: &'a Version,
+    files: &'a FileStore,
     range: &'a std::ops::Range<u64>,
     secret: Option<&'a FileSecret>,
 }
@@ -196,6 +190,7 @@ where
                 tx,
                 bucket,
                 version: &version,
+                files: &store.files,
                 range: &range,
                 secret: secret.as_ref(),
             })?,
@@ -214,191 +209,17 @@ pub(super) async fn open(
     store: &Arc<BucketStore>,
     request: ObjectRequest,
 ) -> S3Result<OpenedObject> {
-    let (files, owner) = (store.files.clone(), turn_owner());
+    let owner = turn_owner();
     let found = find(store, request, move |object| {
         let all = parts::files(object.tx, object.bucket, object.version)?;
+        let files = object.files;
         files.open(object.tx, &all, object.range, object.secret, &owner)
     });
     found.await
-}
-
-/// Finds an object without reading its files.
-async fn describe(store: &Arc<BucketStore>, request: ObjectRequest) -> S3Result<OpenedObject<()>> {
-    find(store, request, |_| Ok(())).await
 }
 
 impl OpenedObject {
     pub(super) fn pieces(self) -> PieceStream {
         self.detail.pieces(self.range)
     }
-
-    /// Returns the content as the body of a response. It reads the first piece now, so that an
-    /// unavailable server or a lost file gives an error instead of a body that is cut off.
-    async fn content(self) -> Result<StreamingBlob, RequestError> {
-        let mut pieces = self.pieces();
-        let first = stream::iter(pieces.try_next().await?.map(Ok));
-        let frames = first.chain(pieces).map_ok(Frame::data).map_err(|error| {
-            tracing::error!(?error, "the content of an object cannot be read");
-            io::Error::from(error)
-        });
-        Ok(Body::http_body_unsync(StreamBody::new(frames)).into())
-    }
-}
-
-impl<T> OpenedObject<T> {
-    /// Returns the checksum of the requested bytes, if it is known. Its type is that of the object.
-    fn checksum(&self) -> Option<Checksum> {
-        let entry = &self.version.entry;
-        let whole = Checksum::from(entry.sum.as_ref()?);
-        match self.part.as_ref().and_then(|part| part.sum.as_ref()) {
-            Some(sum) => Some(Checksum {
-                checksum_type: whole.checksum_type,
-                ..Checksum::from(sum)
-            }),
-            None => (self.range == (0..entry.size)).then_some(whole),
-        }
-    }
-
-    /// Returns the encryption of the object as responses report it.
-    fn shown(&self) -> EncryptionInfo {
-        let entry = &self.version.entry;
-        EncryptionInfo::new(entry.customer.as_ref(), &entry.attributes)
-    }
-}
-
-/// Returns the headers of an object that the s3s crate does not write. `replaced` has those that the
-/// request sets with `response-*` parameters.
-fn own_headers(
-    own: &Attributes,
-    replaced: [(HeaderName, Option<String>); 6],
-) -> S3Result<HeaderMap> {
-    let mut headers = metadata::headers(&own.metadata);
-    headers.extend(own.raw_headers.headers());
-    for (name, text) in replaced {
-        if let Some(text) = text {
-            let invalid =
-                |_| s3_error!(InvalidArgument, "The value of response-{name} is invalid.");
-            let value = HeaderValue::try_from(text).map_err(invalid)?;
-            headers.insert(name, value);
-        }
-    }
-    Ok(headers)
-}
-
-fn http_date(time: &Timestamp) -> Option<String> {
-    let mut text = Vec::new();
-    // Harmless: the time was parsed from this format.
-    time.format(TimestampFormat::HttpDate, &mut text).ok()?;
-    Some(String::from_utf8_lossy(&text).into_owned())
-}
-
-/// Builds the response of `GetObject` or `HeadObject`, which have the same fields.
-macro_rules! described {
-    ($Output:ident, $find:ident, $store:expr, $input:expr) => {{
-        let mut input = $input;
-        let customer = customer_key!(input)?;
-        let condition = ReadCondition {
-            if_match: input.if_match.take(),
-            if_none_match: input.if_none_match.take(),
-            if_modified_since: input.if_modified_since.take(),
-            if_unmodified_since: input.if_unmodified_since.take(),
-        };
-        let selection = ByteSelection::of(input.range, input.part_number)?;
-        let has_sum = input.checksum_mode.is_some();
-        let request = ObjectRequest {
-            bucket: input.bucket,
-            key: input.key,
-            id: input.version_id,
-            condition,
-            selection,
-            customer,
-        };
-        let found = $find($store, request).await?;
-        let (entry, shown) = (found.version.entry.clone(), found.shown());
-        let (size, own) = (entry.size, entry.attributes);
-        let (start, end) = (found.range.start, found.range.end);
-        let sum = found.checksum().filter(|_| has_sum).unwrap_or_default();
-        let replaced = [
-            (CACHE_CONTROL, input.response_cache_control),
-            (CONTENT_DISPOSITION, input.response_content_disposition),
-            (CONTENT_ENCODING, input.response_content_encoding),
-            (CONTENT_LANGUAGE, input.response_content_language),
-            (CONTENT_TYPE, input.response_content_type),
-            (EXPIRES, input.response_expires.as_ref().and_then(http_date)),
-        ];
-        let headers = own_headers(&own, replaced)?;
-        let is_whole = matches!(selection, ByteSelection::All) || start == end;
-        let expires = own
-            .expires
-            .and_then(|at| time::OffsetDateTime::from_unix_timestamp(at).ok());
-        let output = $Output {
-            accept_ranges: Some("bytes".to_owned()),
-            content_length: i64::try_from(end - start).ok(),
-            content_range: (!is_whole).then(|| format!("bytes {start}-{}/{size}", end - 1)),
-            e_tag: Some(found.version.etag()),
-            last_modified: Some(timestamp(found.version.modified)),
-            version_id: found.version_id.clone(),
-            content_type: own
-                .content_type
-                .or_else(|| Some("binary/octet-stream".to_owned())),
-            content_encoding: own.content_encoding,
-            content_disposition: own.content_disposition,
-            content_language: own.content_language,
-            cache_control: own.cache_control,
-            expires: expires.map(Timestamp::from),
-            expiration: found.expiration.clone(),
-            website_redirect_location: own.website_redirect_location,
-            storage_class: own
-                .storage_class
-                .filter(|class| class != "STANDARD")
-                .map(StorageClass::from),
-            checksum_crc32: sum.checksum_crc32,
-            checksum_crc32c: sum.checksum_crc32c,
-            checksum_crc64nvme: sum.checksum_crc64nvme,
-            checksum_sha1: sum.checksum_sha1,
-            checksum_sha256: sum.checksum_sha256,
-            checksum_type: sum.checksum_type,
-            object_lock_retain_until_date: entry.lock.until(),
-            object_lock_mode: entry.lock.mode.map(ObjectLockMode::from),
-            object_lock_legal_hold_status: entry.lock.hold.map(ObjectLockLegalHoldStatus::from),
-            parts_count: found
-                .part
-                .as_ref()
-                .and_then(|part| i32::try_from(part.count).ok()),
-            restore: archive::restored(&found.version.entry, $store.now()),
-            server_side_encryption: shown.by_cluster,
-            ssekms_key_id: shown.kms_key,
-            sse_customer_algorithm: shown.algorithm,
-            sse_customer_key_md5: shown.md5,
-            ..$Output::default()
-        };
-        let response = S3Response::with_headers(output, headers);
-        (found, response, own.tags.len())
-    }};
-}
-
-pub(super) async fn get(
-    store: &Arc<BucketStore>,
-    input: GetObjectInput,
-) -> S3Result<S3Response<GetObjectOutput>> {
-    let (found, response, tags) = described!(GetObjectOutput, open, store, input);
-    archive::check(&found.version.entry, store.now())?;
-    let body = Some(found.content().await?);
-    Ok(response.map_output(|output| GetObjectOutput {
-        body,
-        tag_count: i32::try_from(tags).ok().filter(|count| *count > 0),
-        ..output
-    }))
-}
-
-pub(super) async fn head(
-    store: &Arc<BucketStore>,
-    input: HeadObjectInput,
-) -> S3Result<S3Response<HeadObjectOutput>> {
-    let (_, mut response, tags) = described!(HeadObjectOutput, describe, store, input);
-    // The s3s crate does not write the tag count for `HeadObject`, so the header is added here.
-    if tags > 0 {
-        response.headers.insert("x-amz-tagging-count", tags.into());
-    }
-    Ok(response)
 }

@@ -1,19 +1,18 @@
-//! Rewrites requests that AWS accepts but the s3s crate would reject, and passes them to the
-//! operations.
+//! Passes an operation to its handler, and rewrites what AWS accepts but the s3s crate would reject.
 
-use http::header::{AUTHORIZATION, CONTENT_LENGTH, RANGE};
+use http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH};
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, Response, Uri};
-use s3s::dto::{CopySource, Range};
+use http::{HeaderMap, HeaderValue, Response};
+use s3s::dto::CopySource;
 use s3s::{Body, HttpRequest, S3Error, S3ErrorCode, S3Result, s3_error};
 
+use super::call::{COPY_SOURCE, S3Call, S3Operation};
 use super::error::{self, RequestError, malformed_xml};
 use super::store::named_owner;
-use super::{S3Frontend, buckets, files, metadata};
+use super::{S3Frontend, buckets, files, metadata, settings};
 use crate::limits;
 use crate::space::{BLOCK_BYTES, MANAGEMENT};
 
-const COPY_SOURCE: &str = "x-amz-copy-source";
 /// The ends of the names `x-amz-checksum-*`.
 const CHECKSUM_HEADERS: [&str; 8] = [
     "algorithm",
@@ -42,19 +41,11 @@ const NO_PARTS: &str = "<CompleteMultipartUpload></CompleteMultipartUpload>";
 const NO_TAGS: &str = "<Tagging><TagSet></TagSet></Tagging>";
 
 /// Whether a `PUT` or `POST` needs space for a document of `bytes`.
-fn needs_space(method: &Method, uri: &Uri, bytes: u64) -> bool {
-    let has = |name: &str| has_parameter(uri, name);
-    if *method == Method::POST {
-        return has("uploads") || !(has("delete") || has("uploadId"));
+fn needs_space(operation: S3Operation, bytes: u64) -> bool {
+    match operation {
+        S3Operation::DeleteObjects | S3Operation::CompleteMultipartUpload => false,
+        _ => bytes > FOR_DELETIONS_MAX_BYTES || !FOR_DELETIONS.contains(&operation.subresource()),
     }
-    let is_for_deletions = bytes <= FOR_DELETIONS_MAX_BYTES && FOR_DELETIONS.into_iter().any(has);
-    has("tagging") || (has_document(method, uri) && !is_for_deletions)
-}
-
-fn has_parameter(uri: &Uri, name: &str) -> bool {
-    let pairs = uri.query().unwrap_or_default().split('&');
-    let mut names = pairs.filter_map(|pair| pair.split('=').next());
-    names.any(|known| known == name)
 }
 
 async fn read_document(body: &mut Body, max_bytes: usize) -> S3Result<bytes::Bytes> {
@@ -65,10 +56,8 @@ async fn read_document(body: &mut Body, max_bytes: usize) -> S3Result<bytes::Byt
 impl S3Frontend {
     /// Records the account of the bucket that a request writes to, and checks that it has space for
     /// a document of `bytes`. The content of an object is checked while it is written.
-    async fn admit(&self, head: &Parts, bytes: Option<u64>) -> S3Result<()> {
-        // The slashes of a path with dot segments are encoded.
-        let bucket = head.uri.path().split(['/', '%']).nth(1);
-        let stored = buckets::settle_owner(&self.store, bucket.unwrap_or_default()).await?;
+    async fn admit(&self, bucket: &str, bytes: Option<u64>) -> S3Result<()> {
+        let stored = buckets::settle_owner(&self.store, bucket).await?;
         let Some(bytes) = bytes else {
             return Ok(());
         };
@@ -78,37 +67,39 @@ impl S3Frontend {
         Ok(checked.map_err(RequestError::from)?)
     }
 
+    /// Executes any operation but a download.
     pub(super) async fn execute(
         &self,
+        call: &S3Call,
         mut head: Parts,
         mut body: Body,
     ) -> S3Result<Response<Body>> {
+        let operation = call.operation;
+        normalize_headers(&mut head.headers)?;
+        // The handler of a request with content reads the account when it reserves space.
+        if operation.has_document() {
+            let max_bytes = match operation.subresource() {
+                "tagging" => TAGS_MAX_BYTES,
+                _ => limits::XML_MAX_BYTES,
+            };
+            let document = read_document(&mut body, max_bytes).await?;
+            limits::check_xml(&document).map_err(|_| malformed_xml())?;
+            if let Some(default) = default_document(operation, &document) {
+                head.headers.insert(CONTENT_LENGTH, default.len().into());
+                body = Body::from(default.to_owned());
+            }
+            let bytes = document.len() as u64;
+            let needed = needs_space(operation, bytes).then_some(bytes);
+            self.admit(&call.bucket, needed).await?;
+        }
+        if settings::is_setting(operation) {
+            return settings::respond(&self.store, call, &head.headers, body).await;
+        }
+
         // The s3s crate would try to verify it.
         head.headers.remove(AUTHORIZATION);
-        normalize_headers(&mut head.headers)?;
-        let mut bytes = 0;
-        if has_document(&head.method, &head.uri) {
-            let document = read_document(&mut body, limits::XML_MAX_BYTES).await?;
-            limits::check_xml(&document).map_err(|_| malformed_xml())?;
-            bytes = document.len() as u64;
-        }
-        let document = default_document(&head.method, &head.uri, &head.headers, &mut body).await?;
-        if let Some(document) = document {
-            head.headers.insert(CONTENT_LENGTH, document.len().into());
-            body = Body::from(document.to_owned());
-        }
-        let is_write = [Method::PUT, Method::POST].contains(&head.method);
-        let has_content = head.method == Method::PUT && bytes == 0;
-        let needs_space = is_write && needs_space(&head.method, &head.uri, bytes);
-        // The handler of a request with content reads the account when it reserves space.
-        if needs_space || (is_write && !has_content) {
-            self.admit(&head, needs_space.then_some(bytes)).await?;
-        }
-        let sets_rules = is_write && has_parameter(&head.uri, "lifecycle");
+        head.extensions.insert(operation);
         let reply = Box::pin(self.s3.call(HttpRequest::from_parts(head, body))).await;
-        if sets_rules {
-            self.store.rules_changed.notify_one();
-        }
         let reply =
             reply.map_err(|error| S3Error::with_source(S3ErrorCode::InternalError, error.into()));
         let (mut head, body) = reply?.into_parts();
@@ -119,24 +110,25 @@ impl S3Frontend {
     }
 }
 
-/// Whether the body of a request is a document, and not the content of an object.
-fn has_document(method: &Method, uri: &Uri) -> bool {
-    let key = uri.path().splitn(3, '/').nth(2);
-    let is_of_bucket = key.is_none_or(str::is_empty);
-    let parameters = uri.query().unwrap_or_default().split('&');
-    let mut names = parameters.filter_map(|parameter| parameter.split('=').next());
-    let is_setting = names.any(|name| ["acl", "legal-hold", "retention"].contains(&name));
-    *method == Method::POST || (*method == Method::PUT && (is_of_bucket || is_setting))
+/// "S3 stores the resulting object without the `aws-chunked` value in the `content-encoding` header."
+fn remove_chunked_encoding(headers: &mut HeaderMap) {
+    let values = headers.get_all(CONTENT_ENCODING).iter();
+    let codings = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    let (chunked, others): (Vec<_>, Vec<_>) =
+        codings.partition(|coding| coding.trim_ascii() == b"aws-chunked");
+    if chunked.is_empty() {
+        return;
+    }
+    match HeaderValue::from_bytes(others.join(&b',').trim_ascii()) {
+        Ok(value) if !value.is_empty() => headers.insert(CONTENT_ENCODING, value),
+        _ => headers.remove(CONTENT_ENCODING),
+    };
 }
 
-/// Rewrites the headers that AWS accepts but the s3s crate rejects, such as an invalid `Range`: "If
-/// the range is not valid, S3 returns the whole object."
+/// Rewrites the headers that AWS accepts but the s3s crate rejects.
 fn normalize_headers(headers: &mut HeaderMap) -> S3Result<()> {
+    remove_chunked_encoding(headers);
     let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
-    let range = headers.get(RANGE).map(text);
-    if range.is_some_and(|range| Range::parse(&range).is_err()) {
-        headers.remove(RANGE);
-    }
     let source = headers.get(COPY_SOURCE).map(text);
     if source.is_some_and(|source| CopySource::parse(&source).is_err()) {
         return Err(error::with(
@@ -159,24 +151,12 @@ fn normalize_headers(headers: &mut HeaderMap) -> S3Result<()> {
 }
 
 /// Returns a default XML body for a request that omits one, because the s3s crate requires it.
-async fn default_document(
-    method: &Method,
-    uri: &Uri,
-    headers: &HeaderMap,
-    body: &mut Body,
-) -> S3Result<Option<&'static str>> {
-    let has = |name: &str| has_parameter(uri, name);
-    if *method == Method::POST && has("uploadId") {
-        let is_empty = headers.get(CONTENT_LENGTH).is_none_or(|bytes| bytes == "0");
-        return Ok(is_empty.then_some(NO_PARTS));
+fn default_document(operation: S3Operation, sent: &[u8]) -> Option<&'static str> {
+    if operation == S3Operation::CompleteMultipartUpload {
+        return sent.is_empty().then_some(NO_PARTS);
     }
-    if *method != Method::PUT || !has("tagging") {
-        return Ok(None);
-    }
-    let document = read_document(body, TAGS_MAX_BYTES).await?;
-    let document = String::from_utf8_lossy(&document);
-    let is_left_out = document.contains("<Tagging") && !document.contains("<TagSet");
-    Ok(is_left_out.then_some(NO_TAGS))
+    let text = (operation.subresource() == "tagging").then(|| String::from_utf8_lossy(sent))?;
+    (text.contains("<Tagging") && !text.contains("<TagSet")).then_some(NO_TAGS)
 }
 
 #[cfg(test)]
@@ -185,34 +165,36 @@ mod tests {
 
     #[test]
     fn deletions_and_the_settings_that_allow_them_need_no_space() {
-        for (method, uri, expected) in [
-            (Method::PUT, "/b", true),
-            (Method::PUT, "/b?cors", true),
-            (Method::PUT, "/b/k?tagging", true),
-            (Method::POST, "/b/k?uploads&delete", true),
-            (Method::POST, "/b?delete", false),
-            (Method::PUT, "/b?lifecycle", false),
-            (Method::PUT, "/b/k?legal-hold", false),
+        for (operation, expected) in [
+            (S3Operation::CreateBucket, true),
+            (S3Operation::PutBucketCors, true),
+            (S3Operation::PutObjectTagging, true),
+            (S3Operation::CreateMultipartUpload, true),
+            (S3Operation::DeleteObjects, false),
+            (S3Operation::PutBucketLifecycle, false),
+            (S3Operation::PutObjectLegalHold, false),
         ] {
-            let found = needs_space(&method, &Uri::from_static(uri), 100);
-            assert_eq!(found, expected, "{method} {uri}");
+            assert_eq!(needs_space(operation, 100), expected, "{operation:?}");
         }
     }
 
     #[test]
-    fn a_range_that_is_not_valid_is_no_range() {
-        for (range, is_kept) in [
-            ("bytes=0-8", true),
-            ("bytes=-0", true),
-            ("bytes=1-0", false),
-            ("bytes=0-1,3-4", false),
-            ("0-1", false),
+    fn the_chunked_encoding_is_not_stored() {
+        for (sent, stored) in [
+            ("deflate, gzip", Some("deflate, gzip")),
+            ("deflate, gzip, aws-chunked", Some("deflate, gzip")),
+            ("aws-chunked, gzip", Some("gzip")),
+            ("aws-chunked, aws-chunked", None),
         ] {
-            let mut headers = HeaderMap::new();
-            headers.insert(RANGE, HeaderValue::from_static(range));
+            let mut headers = HeaderMap::from_iter([(CONTENT_ENCODING, sent.parse().unwrap())]);
             normalize_headers(&mut headers).unwrap();
-            assert_eq!(headers.contains_key(RANGE), is_kept, "{range}");
+            let found = headers.get(CONTENT_ENCODING);
+            assert_eq!(found.map(|value| value.to_str().unwrap()), stored);
         }
+    }
+
+    #[test]
+    fn a_copy_source_needs_a_key() {
         let mut headers = HeaderMap::new();
         headers.insert(COPY_SOURCE, HeaderValue::from_static("wrongformat"));
         let rejected = normalize_headers(&mut headers).unwrap_err();

@@ -6,22 +6,18 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use hearth_aws_protocol::xml::{first_text, partial_escape};
 use http::header::{CONTENT_LENGTH, HeaderName, SERVER};
-use http::request::Parts;
-use http::{HeaderValue, Method, Response};
+use http::{HeaderMap, HeaderValue, Response};
 use percent_encoding::percent_decode_str;
-use s3s::{Body, S3Error, S3ErrorCode, S3Result, s3_error};
+use s3s::Body;
 
+use super::call::{S3Call, S3Operation};
 use super::error::ELEMENTS;
 use super::metadata;
 
-/// The headers in which a client names the expected owner account of the bucket, and of a copy's
-/// source bucket.
-const EXPECTED_OWNERS: [&str; 2] = [
-    "x-amz-expected-bucket-owner",
-    "x-amz-source-expected-bucket-owner",
-];
 /// The header with the ARN of a bucket.
 const BUCKET_ARN: HeaderName = HeaderName::from_static("x-amz-bucket-arn");
+const REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
+const HOST_ID: HeaderName = HeaderName::from_static("x-amz-id-2");
 const SPACE: &str = "xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"";
 /// The precondition headers in the order in which they are checked, each with the name that errors
 /// report for it.
@@ -44,84 +40,65 @@ const CONDITIONS: [(&str, &str); 8] = [
         "x-amz-copy-source-If-Modified-Since",
     ),
 ];
-/// The precondition headers that a presigned URL may carry as query parameters.
-const PRESIGNED: [&str; 2] = ["if-match", "if-none-match"];
 
 /// The details of a request that are needed to complete its response, such as the bucket and key
 /// that an error names.
 #[derive(Debug)]
-pub(super) struct RequestSubject {
-    method: Method,
-    bucket: String,
-    key: String,
-    query: String,
+pub(super) struct RequestSubject<'a> {
+    call: &'a S3Call,
     condition: Option<&'static str>,
 }
 
-/// Returns the parameters of a query, decoded.
-fn parameters(query: &str) -> impl Iterator<Item = (&str, String)> {
-    let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
+/// Returns the decoded pairs of [`ELEMENTS`].
+fn named_elements(text: &str) -> impl Iterator<Item = (&str, String)> {
+    let pairs = text.split('&').filter_map(|pair| pair.split_once('='));
     pairs.map(|(name, value)| {
         let value = percent_decode_str(value).decode_utf8_lossy();
         (name, value.into_owned())
     })
 }
 
-/// Copies the preconditions and the user metadata from the query of a presigned URL into the
-/// request's headers.
-pub(super) fn take_headers(parts: &mut Parts) {
-    let query = parts.uri.query().unwrap_or_default();
-    for (name, value) in parameters(query) {
+/// Copies the user metadata from the query of a presigned URL into the request's headers.
+pub(super) fn take_headers(call: &S3Call, headers: &mut HeaderMap) {
+    for (name, value) in call.parameters() {
         let name = name.to_ascii_lowercase();
-        if name.starts_with(metadata::PREFIX) {
-            let word = HeaderValue::from_str(&metadata::as_word(&value));
-            if let (Ok(name), Ok(word)) = (HeaderName::from_bytes(name.as_bytes()), word) {
-                parts.headers.entry(name).or_insert(word);
-            }
+        let Some(value) = value
+            .as_ref()
+            .filter(|_| name.starts_with(metadata::PREFIX))
+        else {
             continue;
-        }
-        let known = PRESIGNED
-            .iter()
-            .find(|known| name.eq_ignore_ascii_case(known));
-        if let (Some(name), Ok(value)) = (known, HeaderValue::from_str(&value)) {
-            parts.headers.insert(*name, value);
+        };
+        let word = HeaderValue::from_str(&metadata::as_word(value));
+        if let (Ok(name), Ok(word)) = (HeaderName::try_from(name), word) {
+            headers.entry(name).or_insert(word);
         }
     }
 }
 
-impl RequestSubject {
-    pub(super) fn of(parts: &Parts) -> Self {
-        let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        let path = parts.uri.path().trim_start_matches('/');
-        let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
-        let mut conditions = CONDITIONS.iter();
-        let condition = conditions.find(|(name, _)| parts.headers.contains_key(*name));
-        Self {
-            method: parts.method.clone(),
-            bucket: decoded(bucket),
-            key: decoded(key),
-            query: parts.uri.query().unwrap_or_default().to_owned(),
-            condition: condition.map(|(_, name)| *name),
-        }
+impl<'a> RequestSubject<'a> {
+    pub(super) fn of(call: &'a S3Call, headers: &HeaderMap) -> Self {
+        let names = headers.keys().map(HeaderName::as_str);
+        let sent = names.filter_map(|name| CONDITIONS.iter().position(|one| one.0 == name));
+        let condition = sent.min().map(|first| CONDITIONS[first].1);
+        Self { call, condition }
     }
 
     fn parameter(&self, name: &str) -> String {
-        let found = parameters(&self.query).find(|(known, _)| *known == name);
-        found.map(|(_, value)| value).unwrap_or_default()
+        self.call.parameter(name).unwrap_or_default().to_owned()
     }
 
     /// Returns the elements that an error of this request has besides its message.
     fn elements(&self, code: &str) -> Vec<(&'static str, String)> {
         match code {
-            "NoSuchKey" | "NoSuchObjectLockConfiguration" => vec![("Key", self.key.clone())],
+            "NoSuchKey" | "NoSuchObjectLockConfiguration" => vec![("Key", self.call.key.clone())],
             "NoSuchConfiguration" => Vec::new(),
             "NoSuchUpload" => vec![("UploadId", self.parameter("uploadId"))],
             "NoSuchVersion" => vec![
-                ("Key", self.key.clone()),
+                ("Key", self.call.key.clone()),
                 ("VersionId", self.parameter("versionId")),
             ],
             "MethodNotAllowed" => vec![
-                ("Method", self.method.to_string()),
+                ("Method", self.call.operation.method().to_string()),
                 ("ResourceType", "DeleteMarker".to_owned()),
             ],
             "PreconditionFailed" => {
@@ -131,10 +108,10 @@ impl RequestSubject {
                     .collect()
             }
             "NoSuchBucket" | "BucketNotEmpty" | "BucketAlreadyOwnedByYou" => {
-                vec![("BucketName", self.bucket.clone())]
+                vec![("BucketName", self.call.bucket.clone())]
             }
             _ if code.starts_with("NoSuch") || code.ends_with("NotFoundError") => {
-                vec![("BucketName", self.bucket.clone())]
+                vec![("BucketName", self.call.bucket.clone())]
             }
             _ => Vec::new(),
         }
@@ -146,7 +123,7 @@ impl RequestSubject {
         let id = id.replace('-', "").to_ascii_uppercase();
         let (id, host_id) = (&id[..id.len().min(16)], BASE64_STANDARD.encode(&id));
         let (mut head, mut body) = response.into_parts();
-        for (name, value) in [("x-amz-request-id", id), ("x-amz-id-2", &host_id)] {
+        for (name, value) in [(REQUEST_ID, id), (HOST_ID, &host_id)] {
             // Harmless: the ids are hex and base64.
             if let Ok(value) = HeaderValue::from_str(value) {
                 head.headers.insert(name, value);
@@ -154,18 +131,23 @@ impl RequestSubject {
         }
         head.headers
             .insert(SERVER, HeaderValue::from_static("AmazonS3"));
-        let is_of_bucket = self.key.is_empty() && !self.bucket.is_empty();
-        let is_new = self.method == Method::PUT && self.query.is_empty();
-        if !is_error && is_of_bucket && (is_new || self.method == Method::HEAD) {
-            let arn = HeaderValue::from_str(&format!("arn:aws:s3:::{}", self.bucket));
+        let operation = self.call.operation;
+        if !is_error
+            && matches!(
+                operation,
+                S3Operation::CreateBucket | S3Operation::HeadBucket
+            )
+        {
+            let arn = HeaderValue::from_str(&format!("arn:aws:s3:::{}", self.call.bucket));
             head.headers.extend(arn.map(|arn| (BUCKET_ARN, arn)));
         }
+        if operation.is_download() && !is_error {
+            return Response::from_parts(head, body);
+        }
+
         let named = head.headers.remove(ELEMENTS);
         let named = named.as_ref().and_then(|named| named.to_str().ok());
-        // Only XML documents are rewritten. They can be told from object content because they are
-        // fully buffered, while object content is streamed.
         let document = body.bytes().filter(|document| !document.is_empty());
-        let document = document.filter(|_| self.method != Method::HEAD);
         if let Some(document) = document {
             let text = String::from_utf8_lossy(&document);
             let text = if is_error {
@@ -185,7 +167,7 @@ impl RequestSubject {
         let code = first_text(text, "Code");
         let own = self.elements(code.as_deref().unwrap_or("")).into_iter();
         let ids = [("RequestId", id.to_owned()), ("HostId", host_id.to_owned())];
-        let added = parameters(named).chain(own).chain(ids);
+        let added = named_elements(named).chain(own).chain(ids);
         let added = added.map(|(name, value)| {
             let value = partial_escape(value);
             format!("<{name}>{value}</{name}>")
@@ -246,33 +228,6 @@ fn reorder_like_aws(text: &str) -> String {
             text.replacen("Result>", &format!("Result {SPACE}>"), 1)
         }
         _ => text,
-    }
-}
-
-/// Checks the accounts that a client expects to own the buckets.
-pub(super) fn check_owner(parts: &Parts, owner: &str) -> S3Result<()> {
-    let mut expected = EXPECTED_OWNERS.iter();
-    expected.try_for_each(|name| match parts.headers.get(*name) {
-        // Harmless: an empty id matches no owner, so the request is rejected.
-        Some(expected) => check_account(expected.to_str().unwrap_or(""), owner),
-        None => Ok(()),
-    })
-}
-
-fn check_account(expected: &str, owner: &str) -> S3Result<()> {
-    if expected.len() != 12 || !expected.bytes().all(|byte| byte.is_ascii_digit()) {
-        let code = S3ErrorCode::Custom("InvalidBucketOwnerAWSAccountID".into());
-        let text = format!(
-            "The value of the expected bucket owner parameter must be an AWS Account ID... [{expected}]"
-        );
-        let mut error = S3Error::with_message(code, text);
-        error.set_status_code(http::StatusCode::BAD_REQUEST);
-        return Err(error);
-    }
-    if expected == owner {
-        Ok(())
-    } else {
-        Err(s3_error!(AccessDenied, "Access Denied"))
     }
 }
 

@@ -5,17 +5,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
-use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode, Uri};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use s3s::dto::*;
-use s3s::route::S3Route;
-use s3s::{Body, S3Request, S3Response, S3Result, s3_error};
+use s3s::{Body, S3Result, s3_error};
 
 use super::buckets::{self, BucketState};
+use super::call::{ResourceLevel, S3Call, S3Operation};
+use super::configurations::ConfigurationRequest;
 use super::documents::{self, valid};
 use super::error::{self, RequestError};
 use super::store::{BucketStore, ROW_BYTES, counted};
-use super::{configurations, locks, versions};
+use super::{configurations, locks};
 use crate::store::{Transaction, params};
 
 /// The longest document. Lifecycle rules are the largest: 1,000 rules.
@@ -167,17 +168,6 @@ const KINDS: [SettingKind; 15] = [
     },
 ];
 
-/// The kinds of settings for which AWS has no delete operation. Object Lock is one of them, because
-/// it is permanent once enabled.
-const UNDELETABLE: [&str; 6] = [
-    "accelerate",
-    LOGGING,
-    "notification",
-    locks::OF_BUCKET,
-    "policyStatus",
-    "requestPayment",
-];
-
 /// Returns the settings that AWS gives to every new bucket.
 pub(super) fn default_settings(ownership: &str) -> [(&'static str, String); 2] {
     let public = "<PublicAccessBlockConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\
@@ -230,23 +220,6 @@ pub(super) fn delete(
     Ok(!deleted.is_empty())
 }
 
-/// Returns the bucket name from the URI of a bucket-level request, which has no object key.
-pub(super) fn bucket_of(uri: &Uri) -> Option<&str> {
-    let bucket = uri.path().strip_prefix('/')?;
-    let bucket = bucket.strip_suffix('/').unwrap_or(bucket);
-    (!bucket.is_empty() && !bucket.contains('/')).then_some(bucket)
-}
-
-/// Returns the bucket and the kind of setting that a request is for.
-fn requested_setting(uri: &Uri) -> Option<(&str, &'static SettingKind)> {
-    let query = uri.query()?;
-    let names = || query.split('&').filter_map(|pair| pair.split('=').next());
-    let kind = KINDS
-        .iter()
-        .find(|kind| names().any(|name| name == kind.name))?;
-    Some((bucket_of(uri)?, kind))
-}
-
 /// Checks a new document against the other settings.
 fn check_against_other_settings(
     tx: &Transaction<'_>,
@@ -283,40 +256,48 @@ fn check_against_other_settings(
     Ok(())
 }
 
-/// The s3s route that handles requests for bucket settings.
-pub(super) struct SettingsRoute(pub(super) Arc<BucketStore>);
+fn find_kind(operation: S3Operation) -> Option<&'static SettingKind> {
+    KINDS
+        .iter()
+        .find(|kind| kind.name == operation.subresource())
+}
 
-#[async_trait::async_trait]
-impl S3Route for SettingsRoute {
-    fn is_match(&self, method: &Method, uri: &Uri, _: &HeaderMap, _: &mut Extensions) -> bool {
-        matches!(*method, Method::GET | Method::PUT | Method::DELETE)
-            && (requested_setting(uri).is_some()
-                || configurations::ConfigurationRequest::of(uri).is_some())
+/// Whether [`respond`] executes an operation.
+pub(super) fn is_setting(operation: S3Operation) -> bool {
+    operation.level() == ResourceLevel::Bucket
+        && (find_kind(operation).is_some() || configurations::is_configuration(operation))
+}
+
+/// Reads, writes or deletes a setting.
+pub(super) async fn respond(
+    store: &Arc<BucketStore>,
+    call: &S3Call,
+    headers: &HeaderMap,
+    body: Body,
+) -> S3Result<Response<Body>> {
+    let method = call.operation.method();
+    if let Some(requested) = ConfigurationRequest::of(call) {
+        return requested.respond(store, method, body).await;
     }
-
-    /// The gateway has authorized the request.
-    async fn check_access(&self, _: &mut S3Request<Body>) -> S3Result<()> {
-        Ok(())
-    }
-
-    async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
-        if let Some(requested) = configurations::ConfigurationRequest::of(&request.uri) {
-            return requested
-                .respond(&self.0, &request.method, request.input)
-                .await;
+    let kind = find_kind(call.operation).ok_or_else(|| s3_error!(NotImplemented))?;
+    let bucket = call.bucket.clone();
+    let mut response = match *method {
+        Method::PUT => put(store, bucket, kind, body, headers).await?,
+        Method::DELETE => {
+            let deleted = store.write(move |_, tx, _| {
+                let bucket = buckets::lock(tx, &bucket)?;
+                delete(tx, &bucket, kind.name).map(drop)
+            });
+            deleted.await?;
+            empty_response(StatusCode::NO_CONTENT)
         }
-        let (bucket, kind) =
-            requested_setting(&request.uri).ok_or_else(|| s3_error!(InvalidURI))?;
-        let bucket = bucket.to_owned();
-        match request.method {
-            Method::PUT => {
-                self.put(bucket, kind, request.input, &request.headers)
-                    .await
-            }
-            Method::DELETE => self.delete(bucket, kind).await,
-            _ => self.get(bucket, kind).await,
-        }
+        _ => get(store, bucket, kind).await?,
+    };
+    if kind.name == LIFECYCLE {
+        let size = HeaderValue::from_static(MINIMUM_SIZE_VALUE);
+        response.headers_mut().insert(MINIMUM_SIZE, size);
     }
+    Ok(response)
 }
 
 /// Reads the document of a request.
@@ -326,87 +307,71 @@ pub(super) async fn document_of(body: Body) -> S3Result<Bytes> {
     Ok(document.to_bytes())
 }
 
-impl SettingsRoute {
-    async fn get(&self, bucket: String, kind: &'static SettingKind) -> S3Result<S3Response<Body>> {
-        let found = self.0.read(move |_, tx| {
-            buckets::get(tx, &bucket)?;
-            read(tx, &bucket, kind.name)
-        });
-        let document = match (found.await?, kind.unset) {
-            (Some(document), _) => document,
-            (None, UnsetResponse::Document(document)) => document.as_bytes().to_vec(),
-            (None, UnsetResponse::Error(code, text)) => {
-                return Err(error::custom_error(code, StatusCode::NOT_FOUND, text));
-            }
-        };
-        let mut response = build_response(StatusCode::OK, kind, Body::from(Bytes::from(document)));
-        let form = if kind.name == POLICY {
-            "application/json"
-        } else {
-            "application/xml"
-        };
-        response
-            .headers
-            .insert(CONTENT_TYPE, HeaderValue::from_static(form));
-        Ok(response)
-    }
-
-    async fn put(
-        &self,
-        bucket: String,
-        kind: &'static SettingKind,
-        body: Body,
-        headers: &HeaderMap,
-    ) -> S3Result<S3Response<Body>> {
-        if headers
-            .get(MINIMUM_SIZE)
-            .is_some_and(|size| size != MINIMUM_SIZE_VALUE)
-        {
-            return Err(s3_error!(
-                NotImplemented,
-                "This server knows {MINIMUM_SIZE_VALUE} alone."
-            ));
-        }
-        let document = (kind.settle)(document_of(body).await?)?;
-        let written = self.0.write(move |_, tx, _| {
-            let bucket = buckets::lock(tx, &bucket)?;
-            if document.is_empty() {
-                return delete(tx, &bucket, kind.name).map(drop);
-            }
-            check_against_other_settings(tx, &bucket, kind, &document)?;
-            write(tx, &bucket, kind.name, &document)
-        });
-        written.await?;
-        let status = match kind.name {
-            POLICY | TAGGING => StatusCode::NO_CONTENT,
-            _ => StatusCode::OK,
-        };
-        Ok(build_response(status, kind, Body::empty()))
-    }
-
-    async fn delete(
-        &self,
-        bucket: String,
-        kind: &'static SettingKind,
-    ) -> S3Result<S3Response<Body>> {
-        if UNDELETABLE.contains(&kind.name) {
-            return Err(versions::not_allowed());
-        }
-        let deleted = self.0.write(move |_, tx, _| {
-            let bucket = buckets::lock(tx, &bucket)?;
-            delete(tx, &bucket, kind.name).map(drop)
-        });
-        deleted.await?;
-        Ok(build_response(StatusCode::NO_CONTENT, kind, Body::empty()))
-    }
+pub(super) fn empty_response(status: StatusCode) -> Response<Body> {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = status;
+    response
 }
 
-fn build_response(status: StatusCode, kind: &SettingKind, body: Body) -> S3Response<Body> {
-    let mut response = S3Response::with_status(body, status);
-    if kind.name == LIFECYCLE {
-        response
-            .headers
-            .insert(MINIMUM_SIZE, HeaderValue::from_static(MINIMUM_SIZE_VALUE));
-    }
+pub(super) fn document_response(content_type: &'static str, document: Vec<u8>) -> Response<Body> {
+    let mut response = Response::new(Body::from(document));
+    let content_type = HeaderValue::from_static(content_type);
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
     response
+}
+
+async fn get(
+    store: &Arc<BucketStore>,
+    bucket: String,
+    kind: &'static SettingKind,
+) -> S3Result<Response<Body>> {
+    let found = store.read(move |_, tx| {
+        buckets::get(tx, &bucket)?;
+        read(tx, &bucket, kind.name)
+    });
+    let document = match (found.await?, kind.unset) {
+        (Some(document), _) => document,
+        (None, UnsetResponse::Document(document)) => document.as_bytes().to_vec(),
+        (None, UnsetResponse::Error(code, text)) => {
+            return Err(error::custom_error(code, StatusCode::NOT_FOUND, text));
+        }
+    };
+    let content_type = match kind.name {
+        POLICY => "application/json",
+        _ => "application/xml",
+    };
+    Ok(document_response(content_type, document))
+}
+
+async fn put(
+    store: &Arc<BucketStore>,
+    bucket: String,
+    kind: &'static SettingKind,
+    body: Body,
+    headers: &HeaderMap,
+) -> S3Result<Response<Body>> {
+    let size = headers.get(MINIMUM_SIZE);
+    if size.is_some_and(|size| size != MINIMUM_SIZE_VALUE) {
+        return Err(s3_error!(
+            NotImplemented,
+            "This server knows {MINIMUM_SIZE_VALUE} alone."
+        ));
+    }
+    let document = (kind.settle)(document_of(body).await?)?;
+    let written = store.write(move |_, tx, _| {
+        let bucket = buckets::lock(tx, &bucket)?;
+        if document.is_empty() {
+            return delete(tx, &bucket, kind.name).map(drop);
+        }
+        check_against_other_settings(tx, &bucket, kind, &document)?;
+        write(tx, &bucket, kind.name, &document)
+    });
+    written.await?;
+    if kind.name == LIFECYCLE {
+        store.rules_changed.notify_one();
+    }
+    Ok(empty_response(match kind.name {
+        POLICY | TAGGING => StatusCode::NO_CONTENT,
+        _ => StatusCode::OK,
+    }))
 }

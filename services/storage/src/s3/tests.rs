@@ -6,23 +6,25 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use hearth_node::config::Secret;
 use hearth_node::credentials::Vault;
 use hearth_node::{NodeEnv, blocking};
-use http::{Extensions, HeaderMap, Method, Uri};
+use http::{Request, Response};
 use object_store::ObjectStore as _;
 use object_store::memory::InMemory;
 use s3s::dto::*;
-use s3s::route::S3Route as _;
-use s3s::{Body, S3Request};
+use s3s::{Body, S3Result};
 
+use super::call::S3Call;
 use super::contents::{ContentOptions, Contents, Place};
 use super::error::RequestError;
 use super::files::DeclaredDigests;
 use super::object_server::ObjectServerOptions;
 use super::raw_headers::RawHeaders;
-use super::settings::{self, SettingsRoute};
+use super::settings;
 use super::store::{BucketStore, REQUEST_OWNER, counted};
 use super::versions::ObjectEntry;
 use super::walk::{self, ListQuery};
-use super::{buckets, completion, deletions, lists, objects, reading, tags, upload_lists, uploads};
+use super::{
+    buckets, completion, deletions, download, lists, objects, tags, upload_lists, uploads,
+};
 use crate::space::MANAGEMENT;
 use crate::store::testing::{ACCOUNT, REGION, TestDatabase, on_both_engines};
 use crate::store::{Store, StoreError, params, usage};
@@ -144,20 +146,26 @@ async fn delete(store: &Arc<BucketStore>, key: &str, version_id: Option<String>)
     deletions::delete(store, object).await.unwrap().version_id
 }
 
-fn get_input(key: &str) -> GetObjectInput {
-    GetObjectInput {
-        bucket: BUCKET.to_owned(),
-        key: key.to_owned(),
-        ..GetObjectInput::default()
+/// Downloads an object. `key` may end with a query.
+async fn get(
+    store: &Arc<BucketStore>,
+    key: &str,
+    headers: &[(&'static str, &str)],
+) -> S3Result<Response<Body>> {
+    let mut request = Request::get(format!("/{BUCKET}/{key}"));
+    for &(name, value) in headers {
+        request = request.header(name, value);
     }
+    let (head, ()) = request.body(()).unwrap().into_parts();
+    download::respond(store, &S3Call::of(&head).unwrap(), &head.headers).await
 }
 
 async fn read(store: &Arc<BucketStore>, key: &str) -> Vec<u8> {
-    body(reading::get(store, get_input(key)).await.unwrap().output).await
+    body(get(store, key, &[]).await.unwrap()).await
 }
 
-async fn body(output: GetObjectOutput) -> Vec<u8> {
-    let (mut body, mut content) = (output.body.unwrap(), Vec::new());
+async fn body(response: Response<Body>) -> Vec<u8> {
+    let (mut body, mut content) = (response.into_body(), Vec::new());
     while let Some(piece) = body.next().await {
         content.extend_from_slice(&piece.unwrap());
     }
@@ -241,7 +249,6 @@ async fn requests_behave_as_on_aws(database: &TestDatabase) {
     let store = &with_bucket(database).await;
     Box::pin(pages_continue_where_the_last_one_ended(store)).await;
     Box::pin(uploads_are_listed_in_pages(store)).await;
-    Box::pin(a_bucket_keeps_its_object_lock(store)).await;
     Box::pin(an_upload_with_a_customers_key_becomes_an_object_with_it(
         store,
     ))
@@ -630,7 +637,7 @@ async fn conditional_puts_have_one_winner(one: &Arc<BucketStore>, other: &Arc<Bu
 async fn a_download_survives_an_overwrite(one: &Arc<BucketStore>, other: &Arc<BucketStore>) {
     let content = pattern(2 * MIB + 5);
     put(one, "k", &content).await.unwrap();
-    let download = reading::get(one, get_input("k")).await.unwrap().output;
+    let download = get(one, "k", &[]).await.unwrap();
     put(other, "k", "new").await.unwrap();
     let due = one.node_env.clock.unix_ms() + 2 * HOUR_MS;
     one.files.contents.keep_alive(due).await.unwrap();
@@ -697,11 +704,8 @@ async fn parts_become_an_object_and_are_backed_up(
         (5 * MIB - 1, 5 * MIB + 1),
         (5 * MIB + 2, 5 * MIB + 9),
     ] {
-        let input = GetObjectInput {
-            range: Some(Range::parse(&format!("bytes={first}-{last}")).unwrap()),
-            ..get_input("k")
-        };
-        let found = body(reading::get(one, input).await.unwrap().output).await;
+        let range = format!("bytes={first}-{last}");
+        let found = body(get(one, "k", &[("range", &range)]).await.unwrap()).await;
         assert!(found == content.as_bytes()[first..=last], "{first}");
     }
     delete(one, "k", None).await;
@@ -712,12 +716,7 @@ async fn stalled_downloads_block_no_other_request(store: &Arc<BucketStore>) {
     put(store, "k", &pattern(3 * MIB)).await.unwrap();
     // More than the store has turns.
     let downloads = (0..40).map(|_| async {
-        let mut body = reading::get(store, get_input("k"))
-            .await
-            .unwrap()
-            .output
-            .body
-            .unwrap();
+        let mut body = get(store, "k", &[]).await.unwrap().into_body();
         body.next().await.unwrap().unwrap();
         body
     });
@@ -729,7 +728,7 @@ async fn a_lost_file_gives_an_error_before_the_body(store: &Arc<BucketStore>) {
     for (name, _) in export(&store.files.contents).await {
         store.files.contents.delete(name).await.unwrap();
     }
-    let error = reading::get(store, get_input("k")).await.unwrap_err();
+    let error = get(store, "k", &[]).await.unwrap_err();
     assert_eq!(error.code().as_str(), "InternalError");
 }
 
@@ -741,29 +740,10 @@ async fn the_parts_of_a_deleted_object_stay_for_its_download(database: &TestData
     }
     complete(store, "k", &id, 2).await;
     assert_eq!(files(database), 2);
-    let download = reading::get(store, get_input("k")).await.unwrap().output;
+    let download = get(store, "k", &[]).await.unwrap();
     delete(store, "k", None).await;
     assert!(body(download).await == content.as_bytes());
     assert_eq!(files(database), 0);
-}
-
-async fn a_bucket_keeps_its_object_lock(store: &Arc<BucketStore>) {
-    let request = S3Request {
-        input: Body::empty(),
-        method: Method::DELETE,
-        uri: Uri::from_static("/bucket?object-lock"),
-        headers: HeaderMap::new(),
-        extensions: Extensions::new(),
-        credentials: None,
-        region: None,
-        service: None,
-        trailing_headers: None,
-    };
-    let rejected = SettingsRoute(Arc::clone(store))
-        .call(request)
-        .await
-        .unwrap_err();
-    assert_eq!(rejected.code().as_str(), "MethodNotAllowed");
 }
 
 /// `CompleteMultipartUpload` is sent without the customer's key, but reading the resulting
@@ -813,17 +793,22 @@ async fn an_upload_with_a_customers_key_becomes_an_object_with_it(store: &Arc<Bu
         ..CompleteMultipartUploadInput::default()
     };
     completion::complete(store, input).await.unwrap();
-    let rejected = reading::get(store, get_input("k")).await.unwrap_err();
+    let rejected = get(store, "k", &[]).await.unwrap_err();
     assert_eq!(rejected.code().as_str(), "InvalidRequest");
-    let input = GetObjectInput {
+    let names = [
+        "x-amz-server-side-encryption-customer-algorithm",
+        "x-amz-server-side-encryption-customer-key",
+        "x-amz-server-side-encryption-customer-key-md5",
+    ];
+    let values = [
         sse_customer_algorithm,
         sse_customer_key,
         sse_customer_key_md5,
-        part_number: Some(1),
-        ..get_input("k")
-    };
-    let found = reading::get(store, input).await.unwrap().output;
-    assert_eq!(found.parts_count, Some(1));
+    ]
+    .map(Option::unwrap);
+    let headers = Vec::from_iter(names.into_iter().zip(values.iter().map(String::as_str)));
+    let found = get(store, "k?partNumber=1", &headers).await.unwrap();
+    assert_eq!(found.headers()["x-amz-mp-parts-count"], "1");
     assert_eq!(body(found).await, b"part");
 }
 
