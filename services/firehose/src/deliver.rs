@@ -335,7 +335,9 @@ async fn write(
     );
     let bucket = Arn::parts(&destination.bucket).resource;
     let path = utf8_percent_encode(&key, PATH);
-    let mut request = Request::put(format!("/{bucket}/{path}"));
+    // The bucket may be another account's, which must be able to read the object.
+    let request = Request::put(format!("/{bucket}/{path}"));
+    let mut request = request.header("x-amz-acl", "bucket-owner-full-control");
     if let Some(key) = destination.key() {
         request = request
             .header("x-amz-server-side-encryption", "aws:kms")

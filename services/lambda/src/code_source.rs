@@ -165,6 +165,10 @@ async fn check(cx: &Context, object: ObjectName<'_>) -> Result<(), ApiError> {
     };
     let request = request.body(Bytes::new()).map_err(|_| no_key())?;
     match cx.platform.send(cx, "s3", request).await {
+        // The object belongs to another account than its bucket.
+        Ok(response) if response.status() == http::StatusCode::FORBIDDEN => {
+            Err(denied(object, "AccessDenied", "Access Denied"))
+        }
         // Other errors from the S3 server are reported later, by the download of the object.
         Ok(_) => Ok(()),
         Err(failure) if failure.status == 403 => {

@@ -36,6 +36,11 @@ const QUIET: &str = "<Quiet>true</Quiet>";
 #[derive(Debug, Default)]
 pub(crate) struct AnnouncedUploads(Cache<BodyDigest, (), 4_096>);
 
+/// A request extension that marks a read of an object's details for its event. The object may
+/// belong to another account than the bucket.
+#[derive(Clone, Copy, Debug)]
+pub struct EventLookup;
+
 /// An S3 request that the gateway tracks, because it causes events or changes what is stored about
 /// its bucket.
 #[derive(Debug)]
@@ -438,6 +443,7 @@ async fn query_object(
     let key = encoded(key).replace('+', "%20");
     let request = Request::builder()
         .method(method)
+        .extension(EventLookup)
         .uri(format!("/{bucket}/{key}?{}", query.join("&")));
     let request = request.body(Bytes::new());
     let request = request.map_err(|error| Error::internal_failure(error.to_string()))?;

@@ -32,7 +32,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 pub use change::FormUpload;
 pub use configure::configure;
-pub use follow::TrackedRequest;
+pub use follow::{EventLookup, TrackedRequest};
 use hearth_aws_protocol::model::Model;
 use hearth_kit::{Context, Service};
 pub use owner::BucketOwner;

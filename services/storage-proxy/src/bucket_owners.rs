@@ -6,6 +6,7 @@ use hearth_aws_protocol::{ApiError, ErrorCode};
 use hearth_core::ids::AccountId;
 use hearth_kit::Context;
 use hearth_s3events::BucketOwner;
+use hearth_storage::canonical_user_id;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
@@ -258,6 +259,12 @@ pub(crate) async fn list(
             .to_owned()
     };
     let (mut result, mut buckets) = all_buckets(app).await?;
+    if app.is_embedded(Service::S3) {
+        let id = canonical_user_id(cx.account().as_str());
+        for owner in &mut result.children {
+            owner.children = vec![Element::leaf("ID", &id)];
+        }
+    }
     buckets.retain(|bucket| {
         // Harmless: `all_buckets` has checked the member.
         let (name, own_region) = (name(bucket), bucket.member("BucketRegion").ok().flatten());

@@ -15,7 +15,7 @@ use hearth_aws_protocol::{ApiError, ErrorCode, codes};
 use hearth_core::ids::AccountId;
 use hearth_core::policy::Policy;
 use hearth_kit::Context;
-use hearth_s3events::{FormUpload, TrackedRequest, configure};
+use hearth_s3events::{EventLookup, FormUpload, TrackedRequest, configure};
 use http::header::{
     CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, ORIGIN, TRANSFER_ENCODING,
 };
@@ -26,11 +26,11 @@ use tokio::sync::oneshot;
 use tracing::error;
 
 use crate::ProxyHost;
+use crate::acls::AclPermission;
 use crate::s3::{S3Operation, S3Target, encoded_key};
 use crate::xml::{Element, malformed, partial_escape};
 use crate::{
-    PolicyWork, RequiredPermission, bucket_owners, bucket_tags, keys, lookup, public_access,
-    public_acls,
+    PolicyWork, RequiredPermission, acls, bucket_owners, bucket_tags, keys, lookup, public_access,
 };
 
 /// The maximum size of an S3 request or response document that the gateway buffers. It fits a
@@ -53,7 +53,7 @@ pub struct AuthorizedS3Target {
     /// The bucket's owner at that time.
     owner: AccountId,
     /// The permissions that only an ACL grants.
-    by_acl: Vec<RequiredPermission>,
+    by_acl: Vec<AclPermission>,
 }
 
 impl AuthorizedS3Target {
@@ -74,7 +74,7 @@ pub async fn authorize(
     head: &mut Parts,
 ) -> Result<AuthorizedS3Target, ApiError> {
     let owner = bucket_owners::find(app, &address.bucket).await?;
-    let needed = match address.required_permissions(&head.headers) {
+    let needed = match address.required_permissions(&head.headers, &owner) {
         _ if address.has_permission_document() => Vec::new(),
         Ok(needed) => needed,
         // The root of the management account gets the server's own error for invalid tags, but
@@ -91,7 +91,7 @@ pub async fn authorize(
     let by_acl = match crate::authorize_part(app, cx, needed, &mut PolicyWork::default()).await {
         Ok(by_acl) => by_acl,
         Err(error) if error.code() == codes::ACCESS_DENIED && address.operation.is_download() => {
-            let needed = address.required_permissions(&head.headers)?;
+            let needed = address.required_permissions(&head.headers, &owner)?;
             let is_missing = Box::pin(is_visibly_missing(app, cx, &address, &needed)).await?;
             if !is_missing {
                 return Err(error);
@@ -234,16 +234,20 @@ async fn execute(
 ) -> Result<Response<Body>, ApiError> {
     let (address, (mut head, body)) = (&target.address, request.into_parts());
     head.extensions.insert(Arc::clone(&address.call));
+    if head.extensions.get::<EventLookup>().is_none() {
+        head.extensions.insert(acls::requester(cx, &target.by_acl));
+    }
     let response = if address.operation.is_download() {
         pass(app, Request::from_parts(head, body)).await?
     } else {
         Box::pin(execute_with_body(app, cx, address, head, body)).await?
     };
 
-    // A private object may have replaced the public one since its ACL was read.
+    // A private object may have replaced the public one since its ACL was read, and only Hearth's
+    // own storage checks that.
     let is_read = matches!(*address.operation.method(), Method::GET | Method::HEAD);
-    for needed in target.by_acl.iter().filter(|_| is_read) {
-        if !Box::pin(public_acls::grant(app, cx, needed)).await? {
+    for AclPermission { needed, .. } in target.by_acl.iter().filter(|_| is_read) {
+        if !Box::pin(acls::grant(app, cx, needed)).await? {
             return Err(ApiError::access_denied("Access Denied"));
         }
     }
@@ -446,11 +450,14 @@ async fn delete_objects(
     if list.name != "Delete" || !(1..=DELETIONS_MAX).contains(&list.children.len()) {
         return Err(malformed());
     }
-    let (mut errors, mut work) = (Vec::new(), PolicyWork::default());
+    let (mut errors, mut by_acl, mut work) = (Vec::new(), Vec::new(), PolicyWork::default());
     for mut entry in std::mem::take(&mut list.children) {
         let needed = address.needed_to_delete(&head.headers, &entry)?;
         match crate::authorize_part(app, cx, needed, &mut work).await {
-            Ok(_) => list.children.push(entry),
+            Ok(granted) => {
+                by_acl.extend(granted);
+                list.children.push(entry);
+            }
             Err(error) if error.code() == codes::ACCESS_DENIED => {
                 let members = &mut entry.children;
                 members.retain(|member| matches!(&*member.name, "Key" | "VersionId"));
@@ -474,6 +481,7 @@ async fn delete_objects(
         return Ok(Response::new(Body::from(result.document())));
     }
     list.children.extend(quiet);
+    head.extensions.insert(acls::requester(cx, &by_acl));
     let body = rewritten(&mut head.headers, &list);
     let response = with_events(app, cx, address, head, body).await?;
     if errors.is_empty() || !response.status().is_success() {

@@ -16,12 +16,13 @@
 //! - `tokens` binds shard iterators to their streams.
 //! - `lookup` reads tags and key schemas for condition keys.
 //! - `public_access` enforces the bucket settings that block public policies.
-//! - `public_acls` evaluates the ACLs of buckets and objects.
+//! - `acls` evaluates the ACLs of buckets and objects.
 //! - `form` has the policies of upload forms, and `website` the rules of static websites.
 //! - `external` keeps and enforces the bucket settings of an S3 server that is not the embedded one.
 //! - `quotas` tells the embedded servers whose bytes they store.
 //! - `keys` enforces KMS keys, and `work` limits the cost of policy evaluation.
 
+pub mod acls;
 pub mod bucket_owners;
 pub mod bucket_tags;
 pub mod buckets;
@@ -39,7 +40,6 @@ mod lists;
 pub mod lookup;
 mod namespace;
 mod public_access;
-pub mod public_acls;
 pub mod quotas;
 mod recovery;
 mod resource;
@@ -65,6 +65,7 @@ use http::request::Parts;
 use http::{Request, Response};
 use percent_encoding::{percent_decode_str, utf8_percent_encode};
 
+use self::acls::{AclHolder, AclPermission};
 use self::document::{Json, invalid};
 pub use self::host::ProxyHost;
 pub use self::lists::all_names;
@@ -169,8 +170,8 @@ pub struct RequiredPermission {
     tagged: Option<Resource>,
     /// The object in the bucket, whose tags supply the `s3:ExistingObjectTag` condition keys.
     object: Option<s3::Object>,
-    /// The S3 path and query from which the ACL of the bucket or the object is read.
-    acl: Option<String>,
+    /// The resource whose ACL can grant the permission.
+    acl: Option<AclHolder>,
     /// Whether the request creates the bucket, which then belongs to the caller's account.
     is_new_bucket: bool,
 }
@@ -379,7 +380,7 @@ pub(crate) async fn authorize_part(
     cx: &Context,
     needed: Vec<RequiredPermission>,
     work: &mut PolicyWork,
-) -> Result<Vec<RequiredPermission>, ApiError> {
+) -> Result<Vec<AclPermission>, ApiError> {
     let services = app.servers();
     let (mut with_keys, mut by_acl) = (BTreeMap::new(), Vec::new());
     for mut one in needed {
@@ -437,10 +438,10 @@ pub(crate) async fn authorize_part(
             one.set_tags("s3:existingobjecttag/", &tags);
             checked = check(owner, cx, &one, policy);
         }
-        if checked.is_err() && Box::pin(public_acls::grant(app, cx, &one)).await? {
-            let granted = public_acls::policy_with_grant(policy)?;
+        if checked.is_err() && Box::pin(acls::grant(app, cx, &one)).await? {
+            let granted = acls::policy_with_grant(policy)?;
             checked = check(owner, cx, &one, Some(&granted));
-            by_acl.push(one.clone());
+            by_acl.push(AclPermission::new(cx, owner, one.clone()));
         }
         checked?;
         if let Some((resource, key_use)) = keys::data_access(&one) {
@@ -460,7 +461,7 @@ pub(crate) async fn is_forbidden(
     needed: &RequiredPermission,
 ) -> Result<bool, ApiError> {
     let owner = needed.owner(app, cx).await?;
-    let granted = public_acls::policy_with_grant(needed.policy(&owner, cx).await?.as_deref())?;
+    let granted = acls::policy_with_grant(needed.policy(&owner, cx).await?.as_deref())?;
     Ok(check(&owner, cx, needed, Some(&granted)).is_err())
 }
 
@@ -586,7 +587,7 @@ mod tests {
         ] {
             let (mut parts, ()) = Request::get(path).body(()).unwrap().into_parts();
             let target = s3::S3Target::from_request(&mut parts).unwrap();
-            let needed = target.required_permissions(&parts.headers);
+            let needed = target.required_permissions(&parts.headers, &owner);
             let needed = &needed.unwrap()[0];
             let policy = run(needed.policy(&owner, &other)).unwrap();
             let checked = check(&owner, &other, needed, policy.as_deref());

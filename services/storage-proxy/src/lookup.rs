@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use tokio::sync::OnceCell;
 
 use super::Tags;
+use super::acls::AclSupport;
 use super::document::Json;
 use super::json::JsonCall;
 use super::namespace::Namespace;
@@ -49,8 +50,8 @@ pub(super) struct ResourceDescription {
     pub(super) key_arn: OnceCell<Option<String>>,
     /// Whether a bucket rejects new objects with customer-provided keys (SSE-C).
     pub(super) blocks_customer_keys: bool,
-    /// Whether public ACLs have an effect in a bucket, read on first use.
-    pub(super) honors_acls: OnceCell<bool>,
+    /// The grants that have an effect in a bucket, read on first use.
+    pub(super) acls: OnceCell<AclSupport>,
 }
 
 impl ResourceDescription {

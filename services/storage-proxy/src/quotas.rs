@@ -8,8 +8,8 @@ use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::sigv4::{CONTENT_SHA256, digest};
 use hearth_core::ids::AccountId;
 use hearth_s3events::BucketOwner;
-use hearth_storage::MANAGEMENT;
-use http::{HeaderValue, Method, Request};
+use hearth_storage::{MANAGEMENT, Requester};
+use http::{HeaderName, HeaderValue, Method, Request};
 use http_body_util::{BodyExt as _, Limited};
 use tracing::info;
 
@@ -19,32 +19,38 @@ use crate::ProxyHost;
 
 /// The request header with `ACCOUNT` or `ACCOUNT:QUOTA`. With the value `*`, a server returns the
 /// usage of all accounts, so a client's own value must never reach it.
-const OWNER: &str = "x-hearth-owner";
+const OWNER: HeaderName = HeaderName::from_static("x-hearth-owner");
 const USAGE_MAX_BYTES: usize = 1 << 20;
 
 /// The extension of a request with the account whose tables or streams it names.
 #[derive(Clone, Debug)]
 pub(super) struct ResourceOwner(pub(super) AccountId);
 
-/// Names the owner of a request's resources for an embedded server.
+/// Names the owner of a request's resources, and its requester, for an embedded server.
 pub(super) async fn name_owner(
     app: &dyn ProxyHost,
     service: Service,
     request: &mut Request<Body>,
 ) -> Result<(), ApiError> {
     request.headers_mut().remove(OWNER);
+    request.headers_mut().remove(Requester::HEADER);
     let is_write = matches!(*request.method(), Method::PUT | Method::POST);
     if !app.is_embedded(service) {
         return Ok(());
     }
     let owner = if service == Service::S3 {
+        if let Some(requester) = request.extensions_mut().remove::<Requester>() {
+            let value = requester.to_header();
+            request.headers_mut().insert(Requester::HEADER, value);
+        }
         let bucket = request.uri().path().split('/').nth(1);
-        let bucket = bucket.unwrap_or_default().to_owned();
+        let bucket = bucket.unwrap_or_default();
         if is_write {
+            let bucket = bucket.to_owned();
             Box::pin(bucket_owners::find(app, &bucket)).await?
         } else {
             // Other requests only wait in the owner's turn, so they need no controller.
-            let known = BucketOwner::in_mirror(app.mirror(), &bucket);
+            let known = BucketOwner::in_mirror(app.mirror(), bucket);
             known.unwrap_or_else(|| app.management_account().clone())
         }
     } else if let Some(ResourceOwner(owner)) = request.extensions_mut().remove::<ResourceOwner>() {

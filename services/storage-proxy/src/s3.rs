@@ -312,6 +312,7 @@ pub(super) fn validate(bucket: &str, key: &str) -> Result<(), ApiError> {
 
 #[cfg(test)]
 mod tests {
+    use hearth_storage::canonical_user_id;
     use http::Request;
 
     use super::*;
@@ -325,7 +326,8 @@ mod tests {
     /// Returns the actions and the resources of a request, without their common prefixes.
     fn permissions(parts: &mut Parts) -> Vec<String> {
         let target = S3Target::from_request(parts).unwrap();
-        let all = target.required_permissions(&parts.headers).unwrap();
+        let owner = "111111111111".parse().unwrap();
+        let all = target.required_permissions(&parts.headers, &owner).unwrap();
         let all = all
             .iter()
             .map(|one| format!("{} {}", one.action, one.resource));
@@ -440,6 +442,27 @@ mod tests {
         ] {
             let found = permissions(&mut head(method, path));
             assert_eq!(found.join(", "), expected, "{method} {path}");
+        }
+    }
+
+    #[test]
+    fn only_an_acl_that_opens_nothing_needs_no_permission() {
+        let [owner, other] = ["111111111111", "222222222222"].map(canonical_user_id);
+        for (name, value, count) in [
+            ("x-amz-acl", "private".to_owned(), 1),
+            ("x-amz-acl", "bucket-owner-full-control".to_owned(), 1),
+            ("x-amz-acl", "public-read".to_owned(), 2),
+            ("x-amz-grant-full-control", format!("id=\"{owner}\""), 1),
+            (
+                "x-amz-grant-full-control",
+                format!("id={owner},id={other}"),
+                2,
+            ),
+            ("x-amz-grant-read", format!("id={other}"), 2),
+        ] {
+            let mut parts = head("PUT", "/b/k");
+            parts.headers.insert(name, value.parse().unwrap());
+            assert_eq!(permissions(&mut parts).len(), count, "{name}: {value}");
         }
     }
 

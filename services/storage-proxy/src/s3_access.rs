@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 
 use hearth_aws_protocol::ApiError;
 use hearth_core::Arn;
-use hearth_storage::{COPY_SOURCE, ResourceLevel, S3Operation};
+use hearth_core::ids::AccountId;
+use hearth_storage::{COPY_SOURCE, ResourceLevel, S3Operation, canonical_user_id};
 use http::header::IF_MATCH;
 use http::{HeaderMap, HeaderValue};
 
+use super::acls::AclHolder;
 use super::resource::Resource;
 use super::s3::{self, Object, S3Target};
 use super::xml::{Element, malformed};
@@ -72,6 +74,8 @@ pub(super) fn new_object_permission(arn: &str) -> Result<RequiredPermission, Api
         version: None,
     };
     let mut needed = object.needed("s3:PutObject", &HeaderMap::new());
+    // The cluster writes for the role, so the storage could not keep it from replacing objects.
+    needed.acl = None;
     add_upload_keys(&mut needed, &HeaderMap::new())?;
     Ok(needed)
 }
@@ -101,11 +105,15 @@ fn in_bucket(action: &str, bucket: &str, key: &str, headers: &HeaderMap) -> Requ
     needed
 }
 
-/// Returns the action that a header of a new object needs. An ACL for the bucket's owner alone
+/// Returns the action that a header of a new object needs. An ACL for the bucket's `owner` alone
 /// opens nothing, so it needs none.
-fn action_for_header(name: &str, value: &HeaderValue) -> Option<&'static str> {
+fn action_for_header(name: &str, value: &HeaderValue, owner: &AccountId) -> Option<&'static str> {
     let is_exempt = match name {
         "x-amz-acl" => value == "private" || value == "bucket-owner-full-control",
+        "x-amz-grant-full-control" => {
+            let grantee = String::from_utf8_lossy(value.as_bytes()).replace('"', "");
+            grantee.strip_prefix("id=") == Some(&canonical_user_id(owner.as_str()))
+        }
         _ => name == "x-amz-tagging-directive",
     };
     let (_, action) = OF_HEADERS.iter().find(|one| name.starts_with(one.0))?;
@@ -140,7 +148,7 @@ impl Object {
         if let Some(version) = &self.version {
             needed.add("s3:versionid", version);
         }
-        needed.acl = Some(format!("/{}", self.path(Some("acl"))));
+        needed.acl = AclHolder::for_action(action);
         needed.object = Some(self.clone());
         needed
     }
@@ -149,7 +157,7 @@ impl Object {
     /// object is missing.
     pub(super) fn needed_to_list(&self) -> RequiredPermission {
         let mut needed = in_bucket("s3:ListBucket", &self.bucket, "", &HeaderMap::new());
-        needed.acl = Some(format!("/{}?acl", self.bucket));
+        needed.acl = Some(AclHolder::Bucket);
         needed.set("s3:prefix", [&self.key]);
         needed
     }
@@ -178,16 +186,17 @@ impl S3Target {
         )
     }
 
-    /// Returns the permissions that follow from the head.
+    /// Returns the permissions that follow from the head. `owner` is the account of the bucket.
     pub(crate) fn required_permissions(
         &self,
         headers: &HeaderMap,
+        owner: &AccountId,
     ) -> Result<Vec<RequiredPermission>, ApiError> {
         let action = self.operation.action(self.parameter("versionId").is_some());
         match self.operation.level() {
             ResourceLevel::Service => Ok(vec![RequiredPermission::untagged(action, "*")]),
             ResourceLevel::Bucket => Ok(self.needed_for_bucket(action, headers)),
-            ResourceLevel::Object => self.needed_for_object(action, headers),
+            ResourceLevel::Object => self.needed_for_object(action, headers, owner),
         }
     }
 
@@ -214,7 +223,7 @@ impl S3Target {
         let all = actions.into_iter().map(|action| {
             let mut needed = in_bucket(action, &self.bucket, "", headers);
             needed.is_new_bucket = is_new_bucket;
-            needed.acl = Some(format!("/{}?acl", self.bucket));
+            needed.acl = AclHolder::for_action(action).filter(|_| !is_new_bucket);
             for name in ["delimiter", "max-keys", "prefix"] {
                 needed.set(&format!("s3:{name}"), self.parameter(name));
             }
@@ -227,14 +236,20 @@ impl S3Target {
         &self,
         action: &str,
         headers: &HeaderMap,
+        owner: &AccountId,
     ) -> Result<Vec<RequiredPermission>, ApiError> {
         let (object, operation) = (self.object(), self.operation);
         let mut all = vec![object.needed(action, headers)];
         if operation.creates_object() {
             let sent = headers.iter();
-            let sent = sent.filter_map(|(name, value)| action_for_header(name.as_str(), value));
+            let sent =
+                sent.filter_map(|(name, value)| action_for_header(name.as_str(), value, owner));
             for action in BTreeSet::from_iter(sent) {
-                all.push(object.needed(action, headers));
+                // The object does not exist yet. Whoever may create it may choose its ACL.
+                all.push(RequiredPermission {
+                    acl: (action == "s3:PutObjectAcl").then_some(AclHolder::BucketOfNewObject),
+                    ..object.needed(action, headers)
+                });
             }
         }
         for needed in all.iter_mut().filter(|_| action == "s3:PutObject") {

@@ -164,7 +164,7 @@ async fn bucket(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     Ok(physical(name, attributes, Value::Null))
 }
 
-/// Applies `AccessControl`. Only public ACLs have an effect, so any other value becomes `private`.
+/// Applies `AccessControl`. The other values grant no caller anything, so they become `private`.
 async fn public_acl(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
     if !job.needs_setting("AccessControl") {
         return Ok(());

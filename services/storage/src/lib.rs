@@ -31,8 +31,8 @@ use hearth_node::listen::ListenError;
 pub use self::dynamodb::TableOwner;
 pub use self::json::ParsedInput;
 pub use self::s3::{
-    COPY_SOURCE, ContentOptions, ObjectServerOptions, QueryParameters, ResourceLevel, S3Call,
-    S3Operation,
+    COPY_SOURCE, ContentOptions, ObjectServerOptions, QueryParameters, Requester,
+    RequesterIdentity, ResourceLevel, S3Call, S3Operation, canonical_user_id,
 };
 pub use self::services::{ResponseBody, Storage};
 pub use self::space::MANAGEMENT;

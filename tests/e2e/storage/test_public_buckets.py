@@ -375,5 +375,6 @@ def test_public_acls_grant_reading_where_the_bucket_allows_them(cluster, s3, buc
     for block, expected in [({"IgnorePublicAcls": True}, 403), ({"BlockPublicAcls": True}, 200)]:
         s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration=block)
         assert [status("/put"), status("")] == [expected] * 2
+    s3.put_bucket_acl(Bucket=bucket, ACL="private")
     own("BucketOwnerEnforced")
     assert [status("/put"), status("")] == [403, 403]

@@ -6,6 +6,7 @@ pub(super) mod website;
 
 use std::sync::Arc;
 
+use hearth_aws_client::Service;
 use hearth_aws_protocol::{ApiError, ErrorCode};
 use hearth_core::policy::{KNOWN, Request};
 use hearth_kit::authority::ConditionContext;
@@ -17,7 +18,7 @@ use http::request::Parts;
 
 use crate::app::App;
 use crate::platform;
-use crate::proxy::{bucket_owners, public_acls};
+use crate::proxy::{ProxyHost as _, acls, bucket_owners};
 
 /// Whether the head of a request has no part of a signature.
 pub(super) fn is_unsigned(parts: &Parts) -> bool {
@@ -59,9 +60,16 @@ impl AnonymousClient<'_> {
         if hearth_s3events::policy_of(&cx, self.bucket)
             .await?
             .is_none()
-            && !Box::pin(public_acls::are_in_effect(&**app, &cx, self.bucket)).await?
+            && !Box::pin(acls::can_be_public(&**app, &cx, self.bucket)).await?
         {
-            return Err(denied());
+            // An external server can have buckets that Hearth did not create.
+            let is_missing = app.is_embedded(Service::S3)
+                && !acls::is_recorded(&**app, &cx, self.bucket).await?;
+            return Err(if is_missing {
+                bucket_owners::no_such_bucket()
+            } else {
+                denied()
+            });
         }
         // Reject the `response-*` parameters, which override response headers. Otherwise an
         // anonymous client could have any object served as a web page.

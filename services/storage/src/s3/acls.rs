@@ -1,50 +1,185 @@
 //! Access control lists. As on AWS, a bucket's owner enables them through its ownership controls.
-//! This server stores them, and gateways evaluate them, because only gateways know the caller.
-//! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/acl-overview.html>
+//! This server stores them. Gateways evaluate them together with the policies, and `ownership` has
+//! the rules that need a transaction. Source:
+//! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/acl-overview.html>
 
 use std::sync::Arc;
 
-use s3s::dto::*;
+use hearth_aws_protocol::xml::first_text;
+use http::StatusCode;
+use s3s::dto::{
+    self, AccessControlPolicy, GetBucketAclInput, GetBucketAclOutput, GetObjectAclInput,
+    GetObjectAclOutput, Grant, PutBucketAclInput, PutBucketAclOutput, PutObjectAclInput,
+    PutObjectAclOutput, Type,
+};
 use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 
+use super::buckets::{self, BucketState};
 use super::error::{self, RequestError};
-use super::store::BucketStore;
+use super::ownership::{self, Ownership, canonical_user_id};
+use super::settings;
+use super::store::{BucketStore, requester};
 use super::versions::KeyState;
-use super::{buckets, settings};
-use crate::store::Transaction;
-use crate::store::from_stored;
+use crate::store::{Transaction, from_stored};
 
-const EVERYBODY: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
-const SIGNED: &str = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers";
-const LOGS: &str = "http://acs.amazonaws.com/groups/s3/LogDelivery";
-/// The name of a bucket's ACL among its settings.
-const OF_BUCKET: &str = "acl";
-
-/// The canned ACLs, with the grants besides the owner's.
-const CANNED: [(&str, &[(&str, &str)]); 7] = [
-    ("private", &[]),
-    ("bucket-owner-read", &[]),
-    ("bucket-owner-full-control", &[]),
-    ("public-read", &[(EVERYBODY, "READ")]),
+const GROUPS: [(Grantee, &str); 3] = [
     (
-        "public-read-write",
-        &[(EVERYBODY, "READ"), (EVERYBODY, "WRITE")],
+        Grantee::AllUsers,
+        "http://acs.amazonaws.com/groups/global/AllUsers",
     ),
-    ("authenticated-read", &[(SIGNED, "READ")]),
-    ("log-delivery-write", &[(LOGS, "WRITE"), (LOGS, "READ_ACP")]),
+    (
+        Grantee::AuthenticatedUsers,
+        "http://acs.amazonaws.com/groups/global/AuthenticatedUsers",
+    ),
+    (
+        Grantee::LogDelivery,
+        "http://acs.amazonaws.com/groups/s3/LogDelivery",
+    ),
 ];
+const BUCKET_OWNER: &str = "bucket-owner";
+/// The name of a bucket's ACL among its settings.
+pub(super) const OF_BUCKET: &str = "acl";
+const GRANTS_MAX: usize = 100;
 
-const PERMISSIONS: [&str; 5] = ["FULL_CONTROL", "READ", "READ_ACP", "WRITE", "WRITE_ACP"];
-
-/// A grant to a group, by its URI, or to the owner, by its id.
+/// The holder of a grant. The owners are not stored by their ids, because a restore can give a
+/// bucket to another account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct AclGrant {
-    to: String,
-    permission: String,
+#[serde(from = "String", into = "String")]
+pub(super) enum Grantee {
+    /// The owner of the bucket or the object that has the ACL.
+    Owner,
+    /// The owner of the bucket, in the ACL of an object.
+    BucketOwner,
+    Account(String),
+    AllUsers,
+    AuthenticatedUsers,
+    LogDelivery,
 }
 
-/// Returns an invalid-argument error.
+impl Grantee {
+    fn from_uri(uri: &str) -> Option<Self> {
+        let (group, _) = GROUPS.into_iter().find(|(_, known)| *known == uri)?;
+        Some(group)
+    }
+
+    fn from_id(id: &str) -> Option<Self> {
+        ownership::account_of(id).map(|account| Self::Account(account.to_owned()))
+    }
+
+    fn uri(&self) -> Option<&'static str> {
+        let (_, uri) = GROUPS.into_iter().find(|(group, _)| group == self)?;
+        Some(uri)
+    }
+}
+
+/// Earlier builds stored the id of the management account for the owner, also in the buckets of
+/// other accounts. It must not become a grant to that account.
+impl From<String> for Grantee {
+    fn from(stored: String) -> Self {
+        let named = Self::from_uri(&stored).or_else(|| Self::from_id(&stored));
+        match named {
+            Some(grantee) => grantee,
+            None if stored == BUCKET_OWNER => Self::BucketOwner,
+            None => Self::Owner,
+        }
+    }
+}
+
+impl From<Grantee> for String {
+    fn from(grantee: Grantee) -> Self {
+        match grantee {
+            Grantee::Account(account) => canonical_user_id(&account),
+            Grantee::BucketOwner => BUCKET_OWNER.to_owned(),
+            other => other.uri().unwrap_or("owner").to_owned(),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub(super) enum Permission {
+    FullControl,
+    Read,
+    ReadAcp,
+    Write,
+    WriteAcp,
+}
+
+/// The permissions, in the order of their variants.
+const PERMISSIONS: [(Permission, &str); 5] = [
+    (Permission::FullControl, "FULL_CONTROL"),
+    (Permission::Read, "READ"),
+    (Permission::ReadAcp, "READ_ACP"),
+    (Permission::Write, "WRITE"),
+    (Permission::WriteAcp, "WRITE_ACP"),
+];
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct AclGrant {
+    pub(super) to: Grantee,
+    pub(super) permission: Permission,
+}
+
+const OF_OWNER: AclGrant = AclGrant {
+    to: Grantee::Owner,
+    permission: Permission::FullControl,
+};
+
+impl AclGrant {
+    pub(super) fn includes(&self, permission: Permission) -> bool {
+        [permission, Permission::FullControl].contains(&self.permission)
+    }
+
+    fn is_public(&self) -> bool {
+        matches!(self.to, Grantee::AllUsers | Grantee::AuthenticatedUsers)
+    }
+
+    fn shown(&self, owner: &str, bucket_owner: &str) -> Grant {
+        let account = match &self.to {
+            Grantee::Owner => Some(owner),
+            Grantee::BucketOwner => Some(bucket_owner),
+            Grantee::Account(account) => Some(account.as_str()),
+            Grantee::AllUsers | Grantee::AuthenticatedUsers | Grantee::LogDelivery => None,
+        };
+        let kind = account.map_or(Type::GROUP, |_| Type::CANONICAL_USER);
+        let (_, permission) = PERMISSIONS[self.permission as usize];
+        Grant {
+            grantee: Some(dto::Grantee {
+                id: account.map(canonical_user_id),
+                display_name: None,
+                email_address: None,
+                type_: Type::from_static(kind),
+                uri: self.to.uri().map(str::to_owned),
+            }),
+            permission: Some(dto::Permission::from_static(permission)),
+        }
+    }
+}
+
+/// Whether an ACL has grants only to the owners.
+pub(super) fn is_private(grants: &[AclGrant]) -> bool {
+    let is_owner = |grant: &AclGrant| matches!(grant.to, Grantee::Owner | Grantee::BucketOwner);
+    grants.iter().all(is_owner)
+}
+
+/// Replaces the ids of the owners by their roles. `writer` is the owner of an object that is not
+/// the bucket owner's.
+pub(super) fn name_owners(grants: &mut [AclGrant], writer: Option<&str>, bucket_owner: &str) {
+    for AclGrant { to, .. } in grants {
+        let account = match &*to {
+            Grantee::Account(account) => account.as_str(),
+            Grantee::BucketOwner => bucket_owner,
+            _ => continue,
+        };
+        if account == writer.unwrap_or(bucket_owner) {
+            *to = Grantee::Owner;
+        } else if account == bucket_owner {
+            *to = Grantee::BucketOwner;
+        }
+    }
+}
+
 fn invalid_argument(text: &'static str, name: &str, value: &str) -> S3Error {
     error::with(
         S3Error::with_message(S3ErrorCode::InvalidArgument, text),
@@ -52,270 +187,328 @@ fn invalid_argument(text: &'static str, name: &str, value: &str) -> S3Error {
     )
 }
 
-impl AclGrant {
-    fn new(to: &str, permission: &str) -> Self {
-        let (to, permission) = (to.to_owned(), permission.to_owned());
-        Self { to, permission }
-    }
-
-    fn is_group(&self) -> bool {
-        self.to.contains("://")
-    }
-
-    /// Validates the grantee. `is_of_header` selects the argument name in the error, which differs
-    /// between a grant from a header and one from an XML document.
-    fn check(&self, owner: &str, is_of_header: bool) -> S3Result<()> {
-        let (text, in_header, in_document) = match self.is_group() {
-            true if ![EVERYBODY, SIGNED, LOGS].contains(&self.to.as_str()) => {
-                ("Invalid group uri", "uri", "Group/URI")
-            }
-            false if self.to != owner => ("Invalid id", "id", "CanonicalUser/ID"),
-            _ => return Ok(()),
-        };
-        let name = if is_of_header { in_header } else { in_document };
-        Err(invalid_argument(text, name, &self.to))
-    }
-
-    fn shown(self) -> Grant {
-        let kind = if self.is_group() {
-            Type::GROUP
-        } else {
-            Type::CANONICAL_USER
-        };
-        let (uri, id) = if self.is_group() {
-            (Some(self.to), None)
-        } else {
-            (None, Some(self.to))
-        };
-        Grant {
-            grantee: Some(Grantee {
-                id,
-                display_name: None,
-                email_address: None,
-                type_: Type::from_static(kind),
-                uri,
-            }),
-            permission: Some(Permission::from(self.permission)),
-        }
-    }
+fn malformed() -> S3Error {
+    let text = "The XML you provided was not well-formed or did not validate against our published \
+        schema";
+    s3_error!(MalformedACLError, "{text}")
 }
 
-/// Returns the grant that the owner has.
-pub(super) fn of_owner(store: &BucketStore) -> AclGrant {
-    AclGrant::new(&store.account, "FULL_CONTROL")
+fn unresolvable_email() -> S3Error {
+    let text = "The e-mail address you provided does not match any account on record.";
+    s3_error!(UnresolvableGrantByEmailAddress, "{text}")
 }
 
-/// Returns the grants of a canned ACL, without the owner's. `None`: only the owner has a grant.
-fn canned(acl: Option<&str>) -> S3Result<Option<Vec<AclGrant>>> {
-    let Some(acl) = acl else {
-        return Ok(None);
-    };
-    let known = CANNED.iter().find(|(name, _)| *name == acl);
-    let (_, grants) = known.ok_or_else(|| invalid_argument("", "x-amz-acl", acl))?;
-    let grants = grants.iter();
-    let grants: Vec<_> = grants
-        .map(|(to, permission)| AclGrant::new(to, permission))
-        .collect();
-    Ok(Some(grants).filter(|grants| !grants.is_empty()))
+pub(super) fn not_supported() -> S3Error {
+    s3_error!(
+        AccessControlListNotSupported,
+        "The bucket does not allow ACLs"
+    )
 }
 
-/// Checks that a bucket allows an ACL.
-pub(super) fn allow(
+/// Returns the error for a bucket that would have an ACL, and ownership controls that disable it.
+pub(super) fn conflicts_with_ownership() -> S3Error {
+    let text = "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting";
+    s3_error!(InvalidBucketAclWithObjectOwnership, "{text}")
+}
+
+/// Whether a setting of a bucket's public access block is enabled.
+pub(super) fn is_blocked(
+    tx: &Transaction<'_>,
+    bucket: &str,
+    setting: &str,
+) -> Result<bool, RequestError> {
+    let document = settings::read(tx, bucket, settings::PUBLIC_ACCESS)?.unwrap_or_default();
+    let value = first_text(&String::from_utf8_lossy(&document), setting);
+    Ok(value.is_some_and(|value| value == "true"))
+}
+
+/// Rejects a public ACL, if the bucket blocks them.
+pub(super) fn check_public(
     tx: &Transaction<'_>,
     bucket: &str,
     grants: &[AclGrant],
 ) -> Result<(), RequestError> {
-    let setting = |name: &str| {
-        let document = settings::read(tx, bucket, name)?.unwrap_or_default();
-        Ok::<_, RequestError>(String::from_utf8_lossy(&document).into_owned())
-    };
-    if setting("ownershipControls")?.contains("BucketOwnerEnforced") {
-        return Err(s3_error!(
-            AccessControlListNotSupported,
-            "The bucket does not allow ACLs"
-        )
-        .into());
-    }
-    let is_public = grants
-        .iter()
-        .any(|one| [EVERYBODY, SIGNED].contains(&one.to.as_str()));
-    if is_public && setting("publicAccessBlock")?.contains("<BlockPublicAcls>true") {
-        return Err(s3_error!(AccessDenied, "Access Denied").into());
+    if grants.iter().any(AclGrant::is_public) && is_blocked(tx, bucket, "BlockPublicAcls")? {
+        let reason = "public ACLs are blocked by the BlockPublicAcls block public access setting.";
+        return Err(ownership::denied(reason).into());
     }
     Ok(())
 }
 
-/// Returns the grants in headers such as `x-amz-grant-read: uri="...", id="..."`.
-fn of_headers<const N: usize>(
-    headers: [(Option<String>, &'static str); N],
-) -> S3Result<Vec<AclGrant>> {
-    let mut grants = Vec::new();
-    for (header, permission) in headers {
-        for one in header.iter().flat_map(|header| header.split(',')) {
-            let (kind, value) = one.trim().split_once('=').unwrap_or_default();
-            if !["id", "uri"].contains(&kind) {
-                let name = permission.to_lowercase().replace('_', "-");
-                let name = format!("x-amz-grant-{name}");
-                return Err(invalid_argument(
-                    "Argument format not recognized",
-                    &name,
-                    one.trim(),
-                ));
-            }
-            grants.push(AclGrant::new(value.trim_matches('"'), permission));
-        }
-    }
-    Ok(grants)
+fn canned(name: &str) -> S3Result<Vec<AclGrant>> {
+    use Permission::{FullControl, Read, ReadAcp, Write};
+    let (to, permissions): (_, &[_]) = match name {
+        "private" | "aws-exec-read" => (Grantee::Owner, &[]),
+        "bucket-owner-read" => (Grantee::BucketOwner, &[Read]),
+        "bucket-owner-full-control" => (Grantee::BucketOwner, &[FullControl]),
+        "public-read" => (Grantee::AllUsers, &[Read]),
+        "public-read-write" => (Grantee::AllUsers, &[Read, Write]),
+        "authenticated-read" => (Grantee::AuthenticatedUsers, &[Read]),
+        "log-delivery-write" => (Grantee::LogDelivery, &[Write, ReadAcp]),
+        _ => return Err(invalid_argument("", "x-amz-acl", name)),
+    };
+    let others = permissions.iter().map(|&permission| AclGrant {
+        to: to.clone(),
+        permission,
+    });
+    Ok([OF_OWNER].into_iter().chain(others).collect())
 }
 
-/// Returns the grants of a new object, without the owner's. `headers` are its grant headers, each
-/// with its permission.
-pub(super) fn of_new_object(
-    acl: Option<&str>,
-    headers: [(Option<String>, &'static str); 4],
-) -> S3Result<Option<Vec<AclGrant>>> {
-    let mut grants = of_headers(headers)?;
-    if acl.is_some() && !grants.is_empty() {
-        let text = "Specifying both Canned ACLs and Header Grants is not allowed";
-        return Err(s3_error!(InvalidRequest, "{text}"));
+/// The ACL in the headers of a request.
+pub(super) struct AclHeaders {
+    pub(super) canned: Option<String>,
+    /// The headers such as `x-amz-grant-read: uri="...", id="..."`, in the order of [`PERMISSIONS`].
+    pub(super) grants: [Option<String>; 5],
+}
+
+/// Takes the ACL from the headers of a request. Only some requests have `$write`.
+macro_rules! acl_headers {
+    ($input:expr, $write:expr) => {
+        $crate::s3::acls::AclHeaders {
+            canned: $input.acl.take().map(|acl| acl.as_str().to_owned()),
+            grants: [
+                $input.grant_full_control.take(),
+                $input.grant_read.take(),
+                $input.grant_read_acp.take(),
+                $write,
+                $input.grant_write_acp.take(),
+            ],
+        }
+    };
+}
+pub(super) use acl_headers;
+
+impl AclHeaders {
+    /// Returns the grants, if the headers have any.
+    pub(super) fn parse(&self) -> S3Result<Option<Vec<AclGrant>>> {
+        let mut grants = Vec::new();
+        for (header, (permission, name)) in self.grants.iter().zip(PERMISSIONS) {
+            for one in header.iter().flat_map(|header| header.split(',')) {
+                let to = parse_grantee(one.trim(), name)?;
+                grants.push(AclGrant { to, permission });
+            }
+        }
+        match (&self.canned, grants.len()) {
+            (None, 0) => Ok(None),
+            (None, ..=GRANTS_MAX) => Ok(Some(grants)),
+            (None, _) => Err(malformed()),
+            (Some(name), 0) => canned(name).map(Some),
+            (Some(_), _) => {
+                let text = "Specifying both Canned ACLs and Header Grants is not allowed";
+                Err(s3_error!(InvalidRequest, "{text}"))
+            }
+        }
     }
-    // All objects have the same owner, and no other canonical user exists.
-    grants.retain(AclGrant::is_group);
-    grants.iter().try_for_each(|one| one.check("", true))?;
-    if grants.is_empty() {
-        canned(acl)
-    } else {
+
+    /// Returns the grants of a new bucket, unless only its owner has any.
+    pub(super) fn of_new_bucket(
+        &self,
+        owner: &str,
+        ownership: Ownership,
+    ) -> S3Result<Option<Vec<AclGrant>>> {
+        let mut grants = self.parse()?.unwrap_or_default();
+        name_owners(&mut grants, None, owner);
+        if is_private(&grants) {
+            return Ok(None);
+        }
+        if ownership == Ownership::BucketOwnerEnforced {
+            return Err(conflicts_with_ownership());
+        }
+        // Every new bucket blocks public access.
+        if grants.iter().any(AclGrant::is_public) {
+            return Err(error::custom_error(
+                "InvalidBucketAclWithBlockPublicAccessError",
+                StatusCode::BAD_REQUEST,
+                "Bucket cannot have public ACLs set with BlockPublicAccess enabled",
+            ));
+        }
         Ok(Some(grants))
     }
 }
 
-fn of_document(document: AccessControlPolicy, owner: &str) -> S3Result<Vec<AclGrant>> {
-    let malformed = || {
-        let text = "The XML you provided was not well-formed or did not validate against our \
-            published schema";
-        s3_error!(MalformedACLError, "{text}")
-    };
-    let named = document.owner.ok_or_else(malformed)?.id.unwrap_or_default();
-    let grants = document.grants.unwrap_or_default().into_iter();
-    let grants = grants.map(|grant| {
-        let kinds = [
-            Type::AMAZON_CUSTOMER_BY_EMAIL,
-            Type::CANONICAL_USER,
-            Type::GROUP,
-        ];
-        let grantee = grant
-            .grantee
-            .filter(|one| kinds.contains(&one.type_.as_str()));
-        let to = grantee.and_then(|grantee| grantee.uri.or(grantee.id));
-        let (to, permission) = to.zip(grant.permission).ok_or_else(malformed)?;
-        let is_known = PERMISSIONS.contains(&permission.as_str());
-        let granted = is_known.then(|| AclGrant::new(&to, permission.as_str()));
-        granted.ok_or_else(malformed)
-    });
-    let grants = grants.collect::<S3Result<_>>()?;
-    AclGrant::new(&named, "").check(owner, false)?;
-    Ok(grants)
+fn parse_grantee(text: &str, permission: &str) -> S3Result<Grantee> {
+    let (kind, value) = text.split_once('=').unwrap_or_default();
+    let value = value.trim_matches('"');
+    match kind {
+        "id" => Grantee::from_id(value).ok_or_else(|| invalid_argument("Invalid id", kind, value)),
+        "uri" => Grantee::from_uri(value)
+            .ok_or_else(|| invalid_argument("Invalid group uri", kind, value)),
+        "emailAddress" => Err(unresolvable_email()),
+        _ => {
+            let name = format!(
+                "x-amz-grant-{}",
+                permission.to_lowercase().replace('_', "-")
+            );
+            Err(invalid_argument(
+                "Argument format not recognized",
+                &name,
+                text,
+            ))
+        }
+    }
 }
 
-/// Builds the complete new ACL from a request's canned ACL, grant headers or XML document.
-macro_rules! wanted {
-    ($store:expr, $input:expr) => {{
-        let input = &mut $input;
-        let is_of_header = input.access_control_policy.is_none();
-        let headers = of_headers([
-            (input.grant_full_control.take(), "FULL_CONTROL"),
-            (input.grant_read.take(), "READ"),
-            (input.grant_read_acp.take(), "READ_ACP"),
-            (input.grant_write.take(), "WRITE"),
-            (input.grant_write_acp.take(), "WRITE_ACP"),
-        ])?;
-        let acl = input.acl.as_ref().map(|acl| acl.as_str());
-        let owner = of_owner($store);
-        let grants = match (acl, headers.is_empty(), input.access_control_policy.take()) {
-            (Some(_), true, None) => {
-                let others = canned(acl)?.unwrap_or_default().into_iter();
-                std::iter::once(owner).chain(others).collect()
+fn invalid_id(id: &str) -> S3Error {
+    invalid_argument("Invalid id", "CanonicalUser/ID", id)
+}
+
+fn parse_grant(grant: Grant) -> S3Result<AclGrant> {
+    let (grantee, named) = grant.grantee.zip(grant.permission).ok_or_else(malformed)?;
+    let found = PERMISSIONS.into_iter().find(|one| one.1 == named.as_str());
+    let (permission, _) = found.ok_or_else(malformed)?;
+    let to = match (grantee.type_.as_str(), grantee.id, grantee.uri) {
+        (Type::CANONICAL_USER, Some(id), _) => {
+            Grantee::from_id(&id).ok_or_else(|| invalid_id(&id))?
+        }
+        (Type::GROUP, _, Some(uri)) => Grantee::from_uri(&uri)
+            .ok_or_else(|| invalid_argument("Invalid group uri", "Group/URI", &uri))?,
+        (Type::AMAZON_CUSTOMER_BY_EMAIL, ..) => return Err(unresolvable_email()),
+        _ => return Err(malformed()),
+    };
+    Ok(AclGrant { to, permission })
+}
+
+/// The ACL of `PutBucketAcl` or `PutObjectAcl`.
+struct NewAcl {
+    grants: Vec<AclGrant>,
+    /// The account that the document names as the owner. `None` for an ACL in headers.
+    owner: Option<String>,
+}
+
+impl NewAcl {
+    fn parse(headers: &AclHeaders, document: Option<AccessControlPolicy>) -> S3Result<Self> {
+        let document = match (headers.parse()?, document) {
+            (Some(grants), None) => {
+                return Ok(Self {
+                    grants,
+                    owner: None,
+                });
             }
-            (None, false, None) => headers,
-            (None, true, Some(document)) => of_document(document, &$store.account)?,
-            (None, true, None) => {
+            (None, Some(document)) => document,
+            (None, None) => {
                 let text = "Your request was missing a required header";
-                return Err(error::with(
-                    s3_error!(MissingSecurityHeader, "{text}"),
-                    [("MissingHeaderName", "x-amz-acl")],
-                ));
+                let missing = s3_error!(MissingSecurityHeader, "{text}");
+                return Err(error::with(missing, [("MissingHeaderName", "x-amz-acl")]));
             }
-            (Some(_), false, _) => {
-                let text = "Specifying both Canned ACLs and Header Grants is not allowed";
-                return Err(s3_error!(InvalidRequest, "{text}"));
-            }
-            _ => {
+            (Some(_), Some(_)) => {
                 let text = "This request does not support content";
                 return Err(s3_error!(UnexpectedContent, "{text}"));
             }
         };
-        grants
-            .iter()
-            .try_for_each(|one| one.check(&$store.account, is_of_header))?;
-        grants
-    }};
+        let id = document.owner.ok_or_else(malformed)?.id.unwrap_or_default();
+        let grants = document.grants.unwrap_or_default();
+        if grants.len() > GRANTS_MAX {
+            return Err(malformed());
+        }
+        let grants = grants.into_iter().map(parse_grant);
+        let grants = grants.collect::<S3Result<_>>()?;
+        let owner = ownership::account_of(&id).ok_or_else(|| invalid_id(&id))?;
+        let owner = Some(owner.to_owned());
+        Ok(Self { grants, owner })
+    }
+
+    /// Returns the grants to store. `None` if the bucket has no ACLs, and this one opens nothing.
+    fn check(
+        &self,
+        tx: &Transaction<'_>,
+        bucket: &str,
+        writer: Option<&str>,
+        bucket_owner: &str,
+    ) -> Result<Option<Vec<AclGrant>>, RequestError> {
+        let mut grants = self.grants.clone();
+        name_owners(&mut grants, writer, bucket_owner);
+        if Ownership::read(tx, bucket)? == Ownership::BucketOwnerEnforced {
+            let is_harmless = self.owner.is_none() && is_private(&grants);
+            return is_harmless
+                .then_some(None)
+                .ok_or_else(|| not_supported().into());
+        }
+        let owner = writer.unwrap_or(bucket_owner);
+        if self.owner.as_ref().is_some_and(|named| named != owner) {
+            return Err(ownership::denied("an ACL cannot change the owner.").into());
+        }
+        check_public(tx, bucket, &grants)?;
+        // The canned ACLs for the bucket's owner add nothing to its own resources.
+        if self.owner.is_none() && grants.first() == Some(&OF_OWNER) {
+            grants.retain(|grant| grant.to != Grantee::Owner);
+            grants.insert(0, OF_OWNER);
+        }
+        Ok(Some(grants))
+    }
 }
 
-fn shown(grants: Option<Vec<AclGrant>>, store: &BucketStore) -> Option<Vec<Grant>> {
-    let grants = grants.unwrap_or_else(|| vec![of_owner(store)]);
-    Some(grants.into_iter().map(AclGrant::shown).collect())
+fn shown(grants: Option<&[AclGrant]>, owner: &str, bucket_owner: &str) -> Vec<Grant> {
+    let grants = grants.unwrap_or(const { &[OF_OWNER] }).iter();
+    grants.map(|one| one.shown(owner, bucket_owner)).collect()
+}
+
+/// Returns the stored ACL of a bucket.
+pub(super) fn read(
+    tx: &Transaction<'_>,
+    bucket: &BucketState,
+) -> Result<Option<Vec<AclGrant>>, RequestError> {
+    let found = settings::read(tx, &bucket.name, OF_BUCKET)?;
+    let grants = found.map(|document| from_stored(&String::from_utf8_lossy(&document)));
+    Ok(grants.transpose()?)
 }
 
 pub(super) async fn of_bucket(
     store: &Arc<BucketStore>,
     input: GetBucketAclInput,
 ) -> S3Result<GetBucketAclOutput> {
-    let found = store.read(move |_, tx| {
-        buckets::get(tx, &input.bucket)?;
-        let found = settings::read(tx, &input.bucket, OF_BUCKET)?;
-        Ok(found
-            .map(|document| from_stored(&String::from_utf8_lossy(&document)))
-            .transpose()?)
+    let found = store.read(move |store, tx| {
+        let bucket = buckets::get(tx, &input.bucket)?;
+        let has_acls = Ownership::read(tx, &bucket.name)? != Ownership::BucketOwnerEnforced;
+        let grants = read(tx, &bucket)?.filter(|_| has_acls);
+        let owner = store.account_of(&bucket);
+        Ok(GetBucketAclOutput {
+            grants: Some(shown(grants.as_deref(), owner, owner)),
+            owner: Some(ownership::owner(owner)),
+        })
     });
-    Ok(GetBucketAclOutput {
-        grants: shown(found.await?, store),
-        owner: Some(buckets::owner(store)),
-    })
+    found.await
 }
 
 pub(super) async fn of_object(
     store: &Arc<BucketStore>,
     input: GetObjectAclInput,
 ) -> S3Result<GetObjectAclOutput> {
-    let found = store.read(move |_, tx| {
-        let id = input.version_id.as_deref();
-        KeyState::read(tx, &input.bucket, &input.key)?.object(tx, id)
+    let requester = requester();
+    let found = store.read(move |store, tx| {
+        let state = KeyState::read(tx, &input.bucket, &input.key)?;
+        let version = state.object(tx, input.version_id.as_deref())?;
+        let (requester, bucket) = (requester.as_ref(), &state.bucket);
+        ownership::check_access(store, tx, requester, bucket, &version, Permission::ReadAcp)?;
+
+        let (rule, attributes) = (
+            Ownership::read(tx, &input.bucket)?,
+            &version.entry.attributes,
+        );
+        let grants = attributes.acl.as_deref();
+        let grants = grants.filter(|_| rule != Ownership::BucketOwnerEnforced);
+        let bucket_owner = store.account_of(&state.bucket);
+        let owner = rule.owner_of(attributes, bucket_owner);
+        Ok(GetObjectAclOutput {
+            grants: Some(shown(grants, owner, bucket_owner)),
+            owner: Some(ownership::owner(owner)),
+            request_charged: None,
+        })
     });
-    let found = found.await?.entry.attributes.acl;
-    Ok(GetObjectAclOutput {
-        grants: shown(found, store),
-        owner: Some(buckets::owner(store)),
-        request_charged: None,
-    })
+    found.await
 }
 
 pub(super) async fn put_bucket(
     store: &Arc<BucketStore>,
     mut input: PutBucketAclInput,
 ) -> S3Result<PutBucketAclOutput> {
-    let bucket = input.bucket.clone();
-    store.read(move |_, tx| buckets::get(tx, &bucket)).await?;
-    let is_private = input
-        .acl
-        .as_ref()
-        .is_some_and(|acl| acl.as_str() == "private");
-    let grants = wanted!(store, input);
-    let written = store.write(move |_, tx, _| {
+    let headers = acl_headers!(input, input.grant_write.take());
+    let written = store.write(move |store, tx, _| {
         let bucket = buckets::lock(tx, &input.bucket)?;
-        if !is_private {
-            allow(tx, &input.bucket, &grants)?;
+        let new = NewAcl::parse(&headers, input.access_control_policy.clone())?;
+        match new.check(tx, &bucket.name, None, store.account_of(&bucket))? {
+            Some(grants) => settings::write(tx, &bucket, OF_BUCKET, &serde_json::to_vec(&grants)?),
+            None => settings::delete(tx, &bucket, OF_BUCKET).map(drop),
         }
-        settings::write(tx, &bucket, OF_BUCKET, &serde_json::to_vec(&grants)?)
     });
     written.await?;
     Ok(PutBucketAclOutput {})
@@ -325,32 +518,41 @@ pub(super) async fn put_object(
     store: &Arc<BucketStore>,
     mut input: PutObjectAclInput,
 ) -> S3Result<PutObjectAclOutput> {
-    let target = (
-        input.bucket.clone(),
-        input.key.clone(),
-        input.version_id.take(),
-    );
-    let (bucket, key, id) = target.clone();
-    let found =
-        store.read(move |_, tx| KeyState::read(tx, &bucket, &key)?.changeable(tx, id.as_deref()));
-    found.await?;
-    let is_own = input
-        .acl
-        .as_ref()
-        .is_some_and(|acl| ["private", "bucket-owner-full-control"].contains(&acl.as_str()));
-    let grants = wanted!(store, input);
-    let written = store.write(move |_, tx, _| {
-        // Read the object again, because another request may have changed it since it was first
-        // read.
-        let (bucket, key, id) = &target;
-        let state = KeyState::lock(tx, bucket, key)?;
-        if !is_own {
-            allow(tx, bucket, &grants)?;
-        }
-        let mut found = state.object(tx, id.as_deref())?;
-        found.entry.attributes.acl = Some(grants.clone());
-        found.update(tx, &state.bucket)
+    let (headers, requester) = (acl_headers!(input, input.grant_write.take()), requester());
+    let written = store.write(move |store, tx, _| {
+        let state = KeyState::lock(tx, &input.bucket, &input.key)?;
+        let mut version = state.changeable(tx, input.version_id.as_deref())?;
+        let (requester, bucket) = (requester.as_ref(), &state.bucket);
+        ownership::check_access(store, tx, requester, bucket, &version, Permission::WriteAcp)?;
+
+        let new = NewAcl::parse(&headers, input.access_control_policy.clone())?;
+        let attributes = &mut version.entry.attributes;
+        let (writer, bucket_owner) = (attributes.owner.as_deref(), store.account_of(&state.bucket));
+        attributes.acl = new.check(tx, &input.bucket, writer, bucket_owner)?;
+        version.update(tx, &state.bucket)
     });
     written.await?;
     Ok(PutObjectAclOutput::default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_grants_of_earlier_builds_give_no_account_access() {
+        let stored = r#"[{"to":"000000000000","permission":"FULL_CONTROL"},
+            {"to":"http://acs.amazonaws.com/groups/global/AllUsers","permission":"READ"}]"#;
+        let grants: Vec<AclGrant> = from_stored(stored).unwrap();
+        assert_eq!(grants, canned("public-read").unwrap());
+    }
+
+    #[test]
+    fn every_grantee_is_stored_as_itself() {
+        let account = Grantee::Account("000000000000".to_owned());
+        let groups = GROUPS.map(|(group, _)| group).into_iter();
+        for grantee in groups.chain([Grantee::Owner, Grantee::BucketOwner, account]) {
+            assert_eq!(Grantee::from(String::from(grantee.clone())), grantee);
+        }
+    }
 }

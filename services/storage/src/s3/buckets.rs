@@ -8,7 +8,9 @@ use http::StatusCode;
 use s3s::dto::*;
 use s3s::{S3Error, S3Result, s3_error};
 
+use super::acls::{self, acl_headers};
 use super::error::{self, RequestError};
+use super::ownership::{self, Ownership};
 use super::store::{BucketStore, ROW_BYTES, lock_bucket, named_owner};
 use super::versions::timestamp;
 use super::{locks, settings, uploads};
@@ -149,15 +151,9 @@ fn check_region(name: &str, own: &str) -> S3Result<()> {
 
 pub(super) async fn create(
     store: &Arc<BucketStore>,
-    input: CreateBucketInput,
+    mut input: CreateBucketInput,
 ) -> S3Result<CreateBucketOutput> {
-    if input
-        .acl
-        .is_some_and(|acl| acl.as_str() != BucketCannedACL::PRIVATE)
-    {
-        let text = "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting";
-        return Err(s3_error!(InvalidBucketAclWithObjectOwnership, "{text}"));
-    }
+    let acl = acl_headers!(input, input.grant_write.take());
     let location = format!("/{}", input.bucket);
     let region = input.create_bucket_configuration;
     let region = region.and_then(|configuration| configuration.location_constraint);
@@ -172,11 +168,20 @@ pub(super) async fn create(
     let ownership = ownership
         .as_ref()
         .map_or("BucketOwnerEnforced", |ownership| ownership.as_str());
+    let rule = Ownership::parse(ownership).ok_or_else(|| {
+        let invalid = s3_error!(
+            InvalidArgument,
+            "Invalid x-amz-object-ownership header: {ownership}"
+        );
+        error::with(invalid, [("ArgumentName", "x-amz-object-ownership")])
+    })?;
+    let owner = named_owner().unwrap_or_else(|| MANAGEMENT.to_owned());
+    let grants = acl.of_new_bucket(store.account_id(&owner), rule)?;
+
     let is_locked = input.object_lock_enabled_for_bucket == Some(true);
     let mut documents = Vec::from(settings::default_settings(ownership));
     documents.extend(is_locked.then(|| (locks::OF_BUCKET, locks::ENABLED.to_owned())));
     let name = input.bucket;
-    let owner = named_owner().unwrap_or_else(|| MANAGEMENT.to_owned());
     let created = store.write(move |store, tx, _| {
         lock_bucket(tx, &name);
         if find(tx, &name)?.is_none() {
@@ -188,6 +193,9 @@ pub(super) async fn create(
             tx.count(&bucket.resource(), 0, ROW_BYTES);
             for (setting, document) in &documents {
                 settings::write(tx, &bucket, setting, document.as_bytes())?;
+            }
+            if let Some(grants) = &grants {
+                settings::write(tx, &bucket, acls::OF_BUCKET, &serde_json::to_vec(grants)?)?;
             }
             return Ok(());
         }
@@ -316,18 +324,9 @@ pub(super) async fn list(
     Ok(ListBucketsOutput {
         buckets: Some(buckets),
         continuation_token,
-        owner: Some(owner(store)),
+        owner: Some(ownership::owner(&store.account)),
         prefix: input.prefix,
     })
-}
-
-/// Returns the owner of all buckets and objects.
-pub(super) fn owner(store: &BucketStore) -> Owner {
-    let id = Some(store.account.clone());
-    Owner {
-        id,
-        ..Owner::default()
-    }
 }
 
 pub(super) async fn get_versioning(

@@ -16,7 +16,7 @@ use super::parts::Part;
 use super::store::{BucketStore, FileChanges};
 use super::uploads::{self, PART_NUMBER_MAX, StoredPart, Upload, UploadRef};
 use super::versions::{KeyState, NULL, NewVersion, ObjectEntry, Version, WriteCondition};
-use super::{lifecycle, lists};
+use super::{lifecycle, lists, ownership};
 use crate::store::{StoreError, Transaction, internal};
 
 /// The smallest part, except for the last one. Source:
@@ -317,9 +317,10 @@ fn finish(
     condition: &WriteCondition,
     object: &CompletionPlan,
 ) -> Result<CompletedObject, RequestError> {
-    let (UploadRef { bucket, key, id }, new) = (upload, &object.new);
-    let state = KeyState::lock(tx, bucket, key)?;
+    let (key, id, new) = (&upload.key, &upload.id, &object.new);
+    let state = KeyState::lock(tx, &upload.bucket, key)?;
     let (_, is_late) = upload.find(tx)?;
+    ownership::check_replacement(tx, upload.requester(), &state)?;
     condition.check(state.newest.as_ref())?;
     if is_late {
         condition.check_conflict(key)?;
@@ -357,11 +358,7 @@ pub(super) async fn complete(
         checksum_sha256: input.checksum_sha256,
         checksum_type: input.checksum_type,
     };
-    let upload = UploadRef {
-        bucket: input.bucket.clone(),
-        key: input.key.clone(),
-        id: input.upload_id,
-    };
+    let upload = UploadRef::new(input.bucket.clone(), input.key.clone(), input.upload_id);
     let etags = listed
         .iter()
         .map(|part| part.e_tag.as_ref().map_or("", |etag| etag.value()));

@@ -9,7 +9,8 @@ use s3s::{S3Error, S3ErrorCode, S3Result};
 
 use super::buckets;
 use super::error::{RequestError, malformed_xml};
-use super::store::{BucketStore, FileChanges, lock_keys};
+use super::ownership;
+use super::store::{BucketStore, FileChanges, lock_keys, requester};
 use super::versions::{self, KeyState, NewVersion, WriteCondition};
 use crate::space::BLOCK_BYTES;
 use crate::store::Transaction;
@@ -80,8 +81,10 @@ pub(super) async fn delete(
     store: &Arc<BucketStore>,
     input: DeleteObjectInput,
 ) -> S3Result<DeleteObjectOutput> {
+    let requester = requester();
     let deleted = store.write(move |store, tx, changes| {
         let state = KeyState::lock(tx, &input.bucket, &input.key)?;
+        ownership::check_replacement(tx, requester.as_ref(), &state)?;
         let (version, if_match) = (input.version_id.as_deref(), input.if_match.clone());
         let is_bypassed = input.bypass_governance_retention == Some(true);
         delete_one(store, tx, changes, state, version, if_match, is_bypassed)
@@ -119,7 +122,7 @@ pub(super) async fn delete_several(
         return Err(malformed_xml());
     }
     let is_bypassed = input.bypass_governance_retention == Some(true);
-    let (name, objects) = (input.bucket, wanted.objects);
+    let (name, objects, requester) = (input.bucket, wanted.objects, requester());
     let deleted = store.write(move |store, tx, changes| {
         let keys: Vec<&str> = objects.iter().map(|object| object.key.as_str()).collect();
         lock_keys(tx, &name, &keys);
@@ -133,7 +136,10 @@ pub(super) async fn delete_several(
                 "*" => ETagCondition::Any,
                 _ => ETagCondition::ETag(etag.clone()),
             });
-            let deleted = delete_one(store, tx, changes, state, version, if_match, is_bypassed);
+            let allowed = ownership::check_replacement(tx, requester.as_ref(), &state);
+            let deleted = allowed.and_then(|()| {
+                delete_one(store, tx, changes, state, version, if_match, is_bypassed)
+            });
             let deleted = match deleted {
                 Ok(deleted) => deleted,
                 Err(RequestError::Rejected(rejected)) => {

@@ -18,8 +18,9 @@ use tracing::warn;
 
 use super::body::RequestBody;
 use super::call::{S3Call, S3Operation};
+use super::ownership::Requester;
 use super::responses::{RequestSubject, take_headers};
-use super::store::{BucketStore, REQUEST_OWNER};
+use super::store::{BucketStore, REQUEST, RequestScope};
 use super::{download, error, settings};
 use crate::services::{StorageBody, boxed};
 
@@ -80,9 +81,12 @@ impl S3Frontend {
         };
         take_headers(&call, &mut head.headers);
         let subject = RequestSubject::of(&call, &head.headers);
-        let owner = self.store.space.owner(&head.headers);
+        let scope = RequestScope {
+            owner: self.store.space.owner(&head.headers),
+            requester: Requester::from_headers(&head.headers),
+        };
 
-        let responding = REQUEST_OWNER.scope(owner, self.respond(&call, head, body));
+        let responding = REQUEST.scope(scope, self.respond(&call, head, body));
         let mut response = responding.await;
         if call.operation.method() == Method::HEAD || response.status() == StatusCode::NOT_MODIFIED
         {

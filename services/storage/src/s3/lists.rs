@@ -10,6 +10,7 @@ use percent_encoding::{AsciiSet, utf8_percent_encode};
 use s3s::dto::*;
 use s3s::{S3Response, S3Result, s3_error};
 
+use super::ownership::ListedOwners;
 use super::store::BucketStore;
 use super::versions::{self, KeyState, Version, timestamp};
 use super::walk::{self, ListQuery, Page};
@@ -45,14 +46,14 @@ impl Encoding {
     fn objects(
         &self,
         versions: Vec<(Version, bool)>,
-        owner: Option<&Owner>,
+        owners: Option<&ListedOwners>,
     ) -> Option<Vec<Object>> {
         let object = |(version, _): (Version, bool)| Object {
             e_tag: Some(version.etag()),
             last_modified: Some(timestamp(version.modified)),
             size: i64::try_from(version.entry.size).ok(),
             storage_class: Some(class(&version).into()),
-            owner: owner.cloned(),
+            owner: owners.map(|owners| owners.owner(&version.entry.attributes)),
             checksum_algorithm: algorithms(&version),
             checksum_type: kind(&version),
             key: Some(self.of(version.key)),
@@ -76,19 +77,20 @@ fn class(version: &Version) -> String {
     class.unwrap_or_else(|| ObjectStorageClass::STANDARD.to_owned())
 }
 
-/// Returns a page, and the header with the region of the bucket.
+/// Returns a page, the owners of its objects, and the header with the region of the bucket.
 async fn page(
     store: &Arc<BucketStore>,
     bucket: String,
     wanted: ListQuery,
-) -> S3Result<(Page, HeaderMap)> {
-    let read = store.read(move |_, tx| {
-        let region = buckets::get(tx, &bucket)?.region;
-        Ok((walk::page(tx, &bucket, &wanted)?, region))
+) -> S3Result<(Page, ListedOwners, HeaderMap)> {
+    let read = store.read(move |store, tx| {
+        let state = buckets::get(tx, &bucket)?;
+        let owners = ListedOwners::read(store, tx, &state)?;
+        Ok((walk::page(tx, &bucket, &wanted)?, owners, state.region))
     });
-    let (page, region) = read.await?;
+    let (page, owners, region) = read.await?;
     let region = HeaderValue::from_str(&region).map(|region| (REGION, region));
-    Ok((page, HeaderMap::from_iter(region)))
+    Ok((page, owners, HeaderMap::from_iter(region)))
 }
 
 /// Handles `ListObjects`, the predecessor of `ListObjectsV2`.
@@ -104,7 +106,7 @@ pub(super) async fn objects(
         ..ListQuery::default()
     };
     let max_entries = wanted.max_entries;
-    let (page, headers) = page(store, input.bucket.clone(), wanted).await?;
+    let (page, owners, headers) = page(store, input.bucket.clone(), wanted).await?;
     let encoding = Encoding(input.encoding_type);
     let delimiter = input.delimiter.filter(|delimiter| !delimiter.is_empty());
     let delimiter = delimiter.map(|delimiter| encoding.of(delimiter));
@@ -119,7 +121,7 @@ pub(super) async fn objects(
             .next
             .filter(|_| delimiter.is_some())
             .map(|(key, _)| encoding.of(key)),
-        contents: encoding.objects(page.versions, Some(&buckets::owner(store))),
+        contents: encoding.objects(page.versions, Some(&owners)),
         common_prefixes: encoding.prefixes(page.prefixes),
         delimiter,
         encoding_type: encoding.0,
@@ -155,12 +157,9 @@ pub(super) async fn objects_v2(
         ..ListQuery::default()
     };
     let max_entries = wanted.max_entries;
-    let (page, headers) = page(store, input.bucket.clone(), wanted).await?;
+    let (page, owners, headers) = page(store, input.bucket.clone(), wanted).await?;
     let encoding = Encoding(input.encoding_type);
-    let owner = input
-        .fetch_owner
-        .filter(|wanted| *wanted)
-        .map(|_| buckets::owner(store));
+    let owners = Some(&owners).filter(|_| input.fetch_owner == Some(true));
     let output = ListObjectsV2Output {
         name: Some(input.bucket),
         prefix: Some(encoding.of(input.prefix.unwrap_or_default())),
@@ -175,7 +174,7 @@ pub(super) async fn objects_v2(
         continuation_token: input.continuation_token,
         is_truncated: Some(page.next.is_some()),
         next_continuation_token: page.next.map(|(key, _)| BASE64_URL_SAFE_NO_PAD.encode(key)),
-        contents: encoding.objects(page.versions, owner.as_ref()),
+        contents: encoding.objects(page.versions, owners),
         common_prefixes: encoding.prefixes(page.prefixes),
         delimiter: input
             .delimiter
@@ -236,17 +235,18 @@ pub(super) async fn all_versions(
         has_versions: true,
     };
     let max_entries = wanted.max_entries;
-    let (page, _) = page(store, input.bucket.clone(), wanted).await?;
-    let (encoding, owner) = (Encoding(input.encoding_type), Some(buckets::owner(store)));
+    let (page, owners, _) = page(store, input.bucket.clone(), wanted).await?;
+    let encoding = Encoding(input.encoding_type);
     let (mut versions, mut markers) = (Vec::new(), Vec::new());
     for (version, is_latest) in page.versions {
         let last_modified = Some(timestamp(version.modified));
+        let owner = Some(owners.owner(&version.entry.attributes));
         if version.file.is_none() {
             markers.push(DeleteMarkerEntry {
                 is_latest: Some(is_latest),
                 key: Some(encoding.of(version.key)),
                 last_modified,
-                owner: owner.clone(),
+                owner,
                 version_id: Some(version.version),
             });
             continue;
@@ -255,7 +255,7 @@ pub(super) async fn all_versions(
             e_tag: Some(version.etag()),
             is_latest: Some(is_latest),
             last_modified,
-            owner: owner.clone(),
+            owner,
             size: i64::try_from(version.entry.size).ok(),
             storage_class: Some(class(&version).into()),
             checksum_algorithm: algorithms(&version),

@@ -2,6 +2,7 @@
 //! - `call` selects the operation of a request. `download` and `settings` serve theirs directly. For
 //!   the others, the crate s3s reads the input and writes the output, and the table below names the
 //!   handlers.
+//! - `acls` stores access control lists, and `ownership` enforces the owners of objects.
 //! - `tables` is the index, and `store` has its transactions and locks.
 //! - `files` writes and reads the contents of objects, which `encryption` protects.
 //! - `contents` stores them, `garbage` deletes them, and `backups` copies them.
@@ -36,6 +37,7 @@ mod locks;
 mod metadata;
 mod object_server;
 mod objects;
+mod ownership;
 mod parts;
 mod raw_headers;
 mod reading;
@@ -66,6 +68,7 @@ pub(crate) use self::contents::Contents;
 use self::error::RequestError;
 pub(crate) use self::frontend::S3Frontend;
 pub use self::object_server::ObjectServerOptions;
+pub use self::ownership::{Requester, RequesterIdentity, canonical_user_id};
 use self::raw_headers::RawHeaders;
 use self::store::BucketStore;
 pub(crate) use self::tables::{LOCAL_TABLES, TABLES};

@@ -10,11 +10,11 @@ use super::customer_keys::{self, CustomerKey, EncryptionInfo, customer_key};
 use super::files::{DeclaredDigests, WrittenFile};
 use super::raw_headers::RawHeaders;
 use super::reading::{self, ByteSelection, ObjectRequest, OpenedObject, ReadCondition};
-use super::store::BucketStore;
+use super::store::{BucketStore, requester};
 use super::versions::{
     self, Attributes, KeyState, NewVersion, ObjectEntry, WriteCondition, timestamp,
 };
-use super::{archive, lifecycle};
+use super::{archive, lifecycle, ownership};
 
 /// Returns the attributes of a new object from a request.
 macro_rules! attributes {
@@ -44,15 +44,8 @@ macro_rules! attributes {
                 .into_iter()
                 .collect(),
             tags: $crate::s3::tags::of_header(&tags)?,
-            acl: $crate::s3::acls::of_new_object(
-                input.acl.as_ref().map(|acl| acl.as_str()),
-                [
-                    (input.grant_full_control.take(), "FULL_CONTROL"),
-                    (input.grant_read.take(), "READ"),
-                    (input.grant_read_acp.take(), "READ_ACP"),
-                    (input.grant_write_acp.take(), "WRITE_ACP"),
-                ],
-            )?,
+            acl: $crate::s3::acls::acl_headers!(input, None).parse()?,
+            owner: $crate::s3::store::requester().and_then(|one| one.account().map(str::to_owned)),
             kms_key: input.ssekms_key_id.take(),
         };
         attributes.check()?;
@@ -131,8 +124,10 @@ async fn commit_object(
         },
         parts: None,
     };
+    let requester = requester();
     let placed = store.commit(Some(written.file), move |store, tx, changes| {
         let state = KeyState::lock(tx, &bucket, &key)?;
+        ownership::check_replacement(tx, requester.as_ref(), &state)?;
         condition.check(state.newest.as_ref())?;
         let expiration = lifecycle::expiration(&state.bucket, &key, &new.entry, store.now())?;
         Ok((state.add(store, tx, changes, &new)?, expiration))
@@ -273,6 +268,7 @@ fn copied_attributes(source: Attributes, own: Attributes, input: &CopyObjectInpu
         storage_class: own.storage_class.clone(),
         website_redirect_location: own.website_redirect_location.clone(),
         acl: own.acl.clone(),
+        owner: own.owner.clone(),
         kms_key: own.kms_key.clone(),
         tags,
         ..if replaces { own } else { source }

@@ -7,15 +7,16 @@ use http::{HeaderMap, HeaderValue};
 use s3s::dto::{ETagCondition, Range, Timestamp};
 use s3s::{S3Error, S3Result, s3_error};
 
+use super::acls::Permission;
 use super::customer_keys::{self, CustomerKey};
 use super::encryption::FileSecret;
 use super::error::{self, RequestError};
 use super::files::{FileStore, ObjectReader, PieceStream};
 use super::objects::precondition_failed;
 use super::parts::SelectedPart;
-use super::store::{BucketStore, turn_owner};
+use super::store::{BucketStore, requester, turn_owner};
 use super::versions::{KeyState, Version, timestamp};
-use super::{lifecycle, parts, uploads};
+use super::{lifecycle, ownership, parts, uploads};
 use crate::store::Transaction;
 
 /// The conditions of a request to read an object.
@@ -166,6 +167,7 @@ where
     T: Send + 'static,
     F: Fn(ObjectSnapshot<'_, '_>) -> Result<T, RequestError> + Send + 'static,
 {
+    let requester = requester();
     let found = store.read(move |store, tx| {
         let ObjectRequest {
             bucket,
@@ -178,6 +180,15 @@ where
         let _opening = store.files.contents.opening.read();
         let state = KeyState::read(tx, bucket, key)?;
         let version = state.object(tx, id.as_deref())?;
+        let requester = requester.as_ref();
+        ownership::check_access(
+            store,
+            tx,
+            requester,
+            &state.bucket,
+            &version,
+            Permission::Read,
+        )?;
         let secret = customer_keys::secret_of(version.entry.customer.as_ref(), customer.as_ref())?;
         condition.check(&version, &timestamp(store.now()))?;
         let (range, part) = selection.find(tx, bucket, &version)?;

@@ -15,8 +15,9 @@ use super::call::{ResourceLevel, S3Call, S3Operation};
 use super::configurations::ConfigurationRequest;
 use super::documents::{self, valid};
 use super::error::{self, RequestError};
+use super::ownership::Ownership;
 use super::store::{BucketStore, ROW_BYTES, counted};
-use super::{configurations, locks};
+use super::{acls, configurations, locks};
 use crate::store::{Transaction, params};
 
 /// The longest document. Lifecycle rules are the largest: 1,000 rules.
@@ -46,8 +47,8 @@ const POLICY: &str = "policy";
 const TAGGING: &str = "tagging";
 const LOGGING: &str = "logging";
 pub(super) const LIFECYCLE: &str = "lifecycle";
-const OWNERSHIP: &str = "ownershipControls";
-const PUBLIC_ACCESS: &str = "publicAccessBlock";
+pub(super) const OWNERSHIP: &str = "ownershipControls";
+pub(super) const PUBLIC_ACCESS: &str = "publicAccessBlock";
 
 /// The kinds of settings, with AWS's errors. Source:
 /// <https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html>
@@ -231,6 +232,13 @@ fn check_against_other_settings(
         let text =
             "Versioning must be 'Enabled' on the bucket to apply a Object Lock configuration";
         return Err(error::custom_error("InvalidBucketState", StatusCode::CONFLICT, text).into());
+    }
+    if kind.name == OWNERSHIP {
+        let ownership = Ownership::from_document(document).ok_or_else(error::malformed_xml)?;
+        let has_grants = acls::read(tx, bucket)?.is_some_and(|grants| !acls::is_private(&grants));
+        if ownership == Ownership::BucketOwnerEnforced && has_grants {
+            return Err(acls::conflicts_with_ownership().into());
+        }
     }
     let target = match kind.name {
         LOGGING => documents::log_target(document)?,

@@ -14,14 +14,15 @@ use s3s::S3Result;
 use tokio::sync::Notify;
 use tracing::warn;
 
-use super::buckets;
+use super::buckets::{self, BucketState};
 use super::contents::Contents;
 use super::encryption::FileSecret;
 use super::error::RequestError;
 use super::files::{DraftFile, FileStore};
 use super::garbage::FileRef;
+use super::ownership::Requester;
 use super::settings;
-use crate::space::{Reservation, Space};
+use crate::space::{MANAGEMENT, Reservation, Space};
 use crate::store::{BACKGROUND, Lock, Store, Transaction, params};
 
 /// The bytes that a row counts besides its text.
@@ -30,15 +31,29 @@ pub(super) const ROW_BYTES: i64 = 256;
 /// bucket has the empty name, so it cannot collide.
 const SECRET: (&str, &str) = ("", "secret");
 
-tokio::task_local! {
-    /// The account that the current request names as the owner of its bucket.
-    pub(super) static REQUEST_OWNER: Option<String>;
+/// The accounts that a request names.
+#[derive(Debug, Default)]
+pub(super) struct RequestScope {
+    /// The owner of its bucket.
+    pub(super) owner: Option<String>,
+    pub(super) requester: Option<Requester>,
 }
 
-/// Returns the account that the current request names.
+tokio::task_local! {
+    pub(super) static REQUEST: RequestScope;
+}
+
+/// Returns the account that the current request names as the owner of its bucket.
 pub(super) fn named_owner() -> Option<String> {
     // Harmless: background work runs outside of a request, and names no account.
-    REQUEST_OWNER.try_with(Option::clone).ok().flatten()
+    REQUEST.try_with(|scope| scope.owner.clone()).ok().flatten()
+}
+
+/// Returns the client of the current request. Transactions run on other threads, so a handler must
+/// call this before.
+pub(super) fn requester() -> Option<Requester> {
+    // Harmless: background work runs outside of a request, and has no client.
+    REQUEST.try_with(|scope| scope.requester.clone()).ok()?
 }
 
 /// Returns the account in whose turns the current task uses the store.
@@ -78,7 +93,7 @@ pub(super) struct BucketStore {
     pub(super) rules_changed: Notify,
     pub(super) node_env: NodeEnv,
     pub(super) region: String,
-    /// The account that owns all buckets.
+    /// The management account.
     pub(super) account: String,
     recent_owners: Mutex<RecentOwners>,
 }
@@ -145,6 +160,20 @@ impl BucketStore {
             account,
             recent_owners: Mutex::default(),
         })
+    }
+
+    /// Returns the id of the account that the store knows as `owner`.
+    pub(super) fn account_id<'a>(&'a self, owner: &'a str) -> &'a str {
+        if owner == MANAGEMENT {
+            &self.account
+        } else {
+            owner
+        }
+    }
+
+    /// Returns the id of the account that owns a bucket.
+    pub(super) fn account_of<'a>(&'a self, bucket: &'a BucketState) -> &'a str {
+        self.account_id(&bucket.owner)
     }
 
     /// Returns the time in milliseconds.

@@ -19,7 +19,7 @@ use super::files::DeclaredDigests;
 use super::object_server::ObjectServerOptions;
 use super::raw_headers::RawHeaders;
 use super::settings;
-use super::store::{BucketStore, REQUEST_OWNER, counted};
+use super::store::{BucketStore, REQUEST, RequestScope, counted};
 use super::versions::ObjectEntry;
 use super::walk::{self, ListQuery};
 use super::{
@@ -519,7 +519,11 @@ async fn usage_equals_a_recount(database: &TestDatabase) {
         Box::pin(change_objects(store)).await;
         check_usage(store, MANAGEMENT).await;
     }
-    let moved = REQUEST_OWNER.scope(Some("red".to_owned()), put(store, "e", "1"));
+    let scope = RequestScope {
+        owner: Some("red".to_owned()),
+        requester: None,
+    };
+    let moved = REQUEST.scope(scope, put(store, "e", "1"));
     moved.await.unwrap();
     check_usage(store, "red").await;
 

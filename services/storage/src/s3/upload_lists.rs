@@ -8,6 +8,7 @@ use s3s::dto::*;
 use super::buckets;
 use super::error::RequestError;
 use super::lists::Encoding;
+use super::ownership::ListedOwners;
 use super::store::BucketStore;
 use super::uploads::{Upload, UploadRef, parts};
 use super::versions::timestamp;
@@ -17,32 +18,25 @@ use crate::store::{Transaction, from_stored, params};
 /// The maximum number of entries in a list.
 const LIST_MAX: i32 = 1_000;
 
-/// Returns the initiator that listings report for every upload, which is the owner account.
-fn initiator(store: &BucketStore) -> Option<Initiator> {
-    Some(Initiator {
-        display_name: Some(store.account.clone()),
-        id: Some(store.account.clone()),
-    })
-}
-
 pub(super) async fn of_parts(
     store: &Arc<BucketStore>,
     input: ListPartsInput,
 ) -> S3Result<ListPartsOutput> {
-    let wanted = UploadRef {
-        bucket: input.bucket.clone(),
-        key: input.key.clone(),
-        id: input.upload_id.clone(),
-    };
+    let wanted = UploadRef::new(
+        input.bucket.clone(),
+        input.key.clone(),
+        input.upload_id.clone(),
+    );
     let after = input.part_number_marker.unwrap_or_default();
     let max_entries = input.max_parts.unwrap_or(LIST_MAX).clamp(0, LIST_MAX);
-    let found = store.read(move |_, tx| {
+    let found = store.read(move |store, tx| {
         Ok((
+            ListedOwners::read(store, tx, &buckets::get(tx, &wanted.bucket)?)?,
             wanted.find(tx)?.0,
             parts(tx, &wanted.id, after, max_entries + 1)?,
         ))
     });
-    let (upload, found) = found.await?;
+    let (owners, upload, found) = found.await?;
     let listed = found.into_iter().map(|part| {
         let sum = part.sum.as_ref().filter(|_| upload.algorithm.is_some());
         let sum = sum.map(Checksum::from).unwrap_or_default();
@@ -71,8 +65,8 @@ pub(super) async fn of_parts(
         part_number_marker: Some(after),
         next_part_number_marker: listed.last().map_or(Some(0), |part| part.part_number),
         parts: Some(listed),
-        owner: Some(buckets::owner(store)),
-        initiator: initiator(store),
+        owner: Some(owners.owner(&upload.attributes)),
+        initiator: Some(owners.initiator(upload.initiator.as_deref())),
         storage_class: Some(upload.class()),
         checksum_algorithm: upload.algorithm(),
         checksum_type: upload.kind(),
@@ -96,7 +90,7 @@ fn page(
     wanted: &ListQuery,
     after_id: Option<&str>,
 ) -> Result<UploadPage, RequestError> {
-    buckets::get(tx, bucket)?;
+    let owners = ListedOwners::read(store, tx, &buckets::get(tx, bucket)?)?;
     let (entries, is_truncated) = wanted.entries(after_id.map(str::to_owned), |range| {
         let sql = "SELECT key, id, begun, attributes FROM s3_uploads WHERE bucket = $1
             AND (key, id) > ($2, $3) AND key < $4 ORDER BY key, id LIMIT $5";
@@ -127,8 +121,8 @@ fn page(
             initiated: Some(timestamp(begun)),
             key: Some(key),
             upload_id: Some(id),
-            owner: Some(buckets::owner(store)),
-            initiator: initiator(store),
+            owner: Some(owners.owner(&upload.attributes)),
+            initiator: Some(owners.initiator(upload.initiator.as_deref())),
             storage_class: Some(upload.class()),
             checksum_algorithm: upload.algorithm(),
             checksum_type: upload.kind(),

@@ -7,7 +7,6 @@ use s3s::dto::*;
 use s3s::{S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 
-use super::acls;
 use super::buckets::{self, BucketState};
 use super::customer_keys::{self, CustomerEncryption, EncryptionInfo, customer_key};
 use super::error::{self, RequestError};
@@ -15,9 +14,10 @@ use super::files::{ChecksumValue, DEFAULT_ALGORITHM, DeclaredDigests, WrittenFil
 use super::garbage::FileRef;
 use super::locks::Lock;
 use super::objects::{self, attributes, declared, lock, source_key};
+use super::ownership::{self, Requester};
 use super::raw_headers::RawHeaders;
 use super::reading::ReadCondition;
-use super::store::{BucketStore, FileChanges, ROW_BYTES, counted, lock_keys};
+use super::store::{BucketStore, FileChanges, ROW_BYTES, counted, lock_keys, requester};
 use super::versions::{Attributes, timestamp};
 use crate::space::BLOCK_BYTES;
 use crate::store::{FromRow, StoreError, Transaction, Value, from_stored, params};
@@ -40,6 +40,9 @@ pub(super) struct Upload {
     /// The SSE-C data of the upload. If it is set, each part must be sent with the same
     /// customer-provided key.
     pub(super) customer: Option<CustomerEncryption>,
+    /// The account that began the upload. `None` if the client acted for no account.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) initiator: Option<String>,
 }
 
 impl Upload {
@@ -68,9 +71,25 @@ pub(super) struct UploadRef {
     pub(super) bucket: String,
     pub(super) key: String,
     pub(super) id: String,
+    requester: Option<Requester>,
 }
 
 impl UploadRef {
+    /// Names an upload for the current request.
+    pub(super) fn new(bucket: String, key: String, id: String) -> Self {
+        let requester = requester();
+        Self {
+            bucket,
+            key,
+            id,
+            requester,
+        }
+    }
+
+    pub(super) fn requester(&self) -> Option<&Requester> {
+        self.requester.as_ref()
+    }
+
     /// Locks the upload's key, and returns its bucket.
     fn lock(&self, tx: &Transaction<'_>) -> Result<BucketState, RequestError> {
         lock_keys(tx, &self.bucket, &[self.key.as_str()]);
@@ -89,7 +108,9 @@ impl UploadRef {
                 upload may have been aborted or completed.";
             return Err(s3_error!(NoSuchUpload, "{text}").into());
         };
-        Ok((from_stored(&attributes)?, is_late))
+        let upload: Upload = from_stored(&attributes)?;
+        ownership::check_initiator(self.requester(), upload.initiator.as_deref())?;
+        Ok((upload, is_late))
     }
 }
 
@@ -163,7 +184,9 @@ pub(super) async fn create(
     }
     check_kind(algorithm.as_deref(), input.checksum_type.as_ref())?;
     let (_, customer) = customer_keys::new_secret(key.as_ref(), &store.node_env.random)?;
+    ownership::check_initiator(requester().as_ref(), attributes.owner.as_deref())?;
     let upload = Upload {
+        initiator: attributes.owner.clone(),
         attributes,
         algorithm,
         is_whole,
@@ -181,12 +204,10 @@ pub(super) async fn create(
     let upload_id = Some(id.clone());
     let created = store.write(move |store, tx, _| {
         lock_keys(tx, &bucket, &[key.as_str()]);
-        let resource = buckets::get(tx, &bucket)?.resource();
-        if let Some(grants) = &upload.attributes.acl {
-            acls::allow(tx, &bucket, grants)?;
-        }
+        let (state, mut upload) = (buckets::get(tx, &bucket)?, upload.clone());
+        ownership::settle(store, tx, &state, &mut upload.attributes)?;
         let attributes = serde_json::to_string(&upload)?;
-        tx.count(&resource, 0, upload_usage(&key, &attributes));
+        tx.count(&state.resource(), 0, upload_usage(&key, &attributes));
         let sql = "INSERT INTO s3_uploads VALUES ($1, $2, $3, $4, 0, $5)";
         Ok(tx.execute(
             sql,
@@ -281,11 +302,7 @@ pub(super) async fn put_part(
     let key = customer_key!(input)?;
     let body = input.body.take().unwrap_or_else(objects::empty);
     let mut declared = declared!(input);
-    let upload = UploadRef {
-        bucket: input.bucket,
-        key: input.key,
-        id: input.upload_id,
-    };
+    let upload = UploadRef::new(input.bucket, input.key, input.upload_id);
     let found = upload_of(store, &upload, input.part_number).await?;
     let secret = customer_keys::secret_of_part(found.customer.as_ref(), key.as_ref())?;
     check_algorithm(&found, &declared)?;
@@ -351,11 +368,7 @@ pub(super) async fn copy_part(
     mut input: UploadPartCopyInput,
 ) -> S3Result<UploadPartCopyOutput> {
     let (key, source_key) = (customer_key!(input)?, source_key!(input)?);
-    let upload = UploadRef {
-        bucket: input.bucket,
-        key: input.key,
-        id: input.upload_id,
-    };
+    let upload = UploadRef::new(input.bucket, input.key, input.upload_id);
     let into = upload_of(store, &upload, input.part_number).await?;
     let secret = customer_keys::secret_of_part(into.customer.as_ref(), key.as_ref())?;
     if let Some(range) = &input.copy_source_range {
@@ -483,11 +496,7 @@ pub(super) async fn abort(
     store: &Arc<BucketStore>,
     input: AbortMultipartUploadInput,
 ) -> S3Result<AbortMultipartUploadOutput> {
-    let upload = UploadRef {
-        bucket: input.bucket,
-        key: input.key,
-        id: input.upload_id,
-    };
+    let upload = UploadRef::new(input.bucket, input.key, input.upload_id);
     let aborted = store.write(move |_, tx, changes| {
         let bucket = upload.lock(tx)?;
         upload.find(tx)?;

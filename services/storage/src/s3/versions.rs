@@ -10,7 +10,7 @@ use s3s::{S3Error, S3Result, s3_error};
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
-use super::acls::{self, AclGrant};
+use super::acls::AclGrant;
 use super::buckets::{self, BucketState};
 use super::customer_keys::CustomerEncryption;
 use super::error::{self, RequestError};
@@ -18,7 +18,7 @@ use super::files::ChecksumValue;
 use super::locks::{self, Lock};
 use super::raw_headers::RawHeaders;
 use super::store::{BucketStore, FileChanges, ROW_BYTES, counted, lock_keys};
-use super::{objects, parts};
+use super::{objects, ownership, parts};
 use crate::space::BLOCK_BYTES;
 use crate::store::{FromRow, StoreError, Transaction, Value, from_stored, params};
 
@@ -62,6 +62,9 @@ pub(super) struct Attributes {
     pub(super) tags: BTreeMap<String, String>,
     /// The access control list. `None`: only the owner has access.
     pub(super) acl: Option<Vec<AclGrant>>,
+    /// The account that owns the object, unless that is the bucket's owner.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) owner: Option<String>,
     /// The ARN of the object's KMS key. Gateways check on each read that the caller may use it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) kms_key: Option<String>,
@@ -469,10 +472,7 @@ impl KeyState {
         if new.file.is_some() {
             locks::apply_default_retention(bucket, &mut entry.lock, store.now())?;
         }
-        if let Some(grants) = &mut entry.attributes.acl {
-            acls::allow(tx, &bucket.name, grants)?;
-            grants.insert(0, acls::of_owner(store));
-        }
+        ownership::settle(store, tx, bucket, &mut entry.attributes)?;
         let (version, replaced) = match bucket.versioning.as_deref() {
             Some("Enabled") => (store.new_id(), None),
             _ => (NULL.to_owned(), self.find(tx, Some(NULL))?),
