@@ -168,7 +168,7 @@ where
     F: Fn(ObjectSnapshot<'_, '_>) -> Result<T, RequestError> + Send + 'static,
 {
     let requester = requester();
-    let found = store.read(move |store, tx| {
+    let found = store.look_up(move |store, tx| {
         let ObjectRequest {
             bucket,
             key,

@@ -215,6 +215,16 @@ impl BucketStore {
             .await?)
     }
 
+    /// Like [`Self::read`], for work that reads only a few rows by their keys.
+    pub(super) async fn look_up<T: Send + 'static>(
+        self: &Arc<Self>,
+        mut work: impl FnMut(&Self, &Transaction<'_>) -> Result<T, RequestError> + Send + 'static,
+    ) -> S3Result<T> {
+        let (store, owner) = (Arc::clone(self), turn_owner());
+        let found = self.database.look_up(&owner, move |tx| work(&store, tx));
+        Ok(found.await?)
+    }
+
     /// Does the work in a transaction. It must take its locks first, and may run several times. It
     /// continues even if the client disconnects. An error rolls everything back.
     pub(super) async fn write<T: Send + 'static>(

@@ -2,13 +2,14 @@
 //! any number of servers (ADR 72). Code above this module does not know which one it has.
 //! - `transaction` is what the services use, and `value` has its parameters and rows.
 //! - `schema` describes the tables. `sqlite` and `postgres` are the engines.
-//! - `batch` lets SQLite's writes share a commit.
+//! - `batch` lets SQLite's writes share a commit, and `lookups` its small reads a thread.
 //! - `usage` counts items and bytes, and `changes` wakes the readers of streams.
 //! - `restore` prepares a store for a backup's rows, and keeps it from being served until the end.
 
 mod batch;
 mod changes;
 mod copies;
+mod lookups;
 mod postgres;
 pub(crate) mod restore;
 pub(crate) mod schema;
@@ -33,6 +34,7 @@ use tracing::warn;
 
 use self::batch::WriteQueue;
 use self::changes::Changes;
+use self::lookups::LookupQueue;
 use self::postgres::Postgres;
 pub use self::postgres::PostgresOptions;
 use self::sqlite::Sqlite;
@@ -139,6 +141,7 @@ struct Inner {
     writers: Slots,
     /// The writes that have their turn, if the engine is SQLite.
     writes: WriteQueue,
+    lookups: LookupQueue,
     space: Space,
     changes: Changes,
     /// The error of the last periodic check, if it failed.
@@ -225,6 +228,7 @@ impl Store {
             readers: Slots::new(connections.readers),
             writers: Slots::new(connections.writers),
             writes: WriteQueue::default(),
+            lookups: LookupQueue::default(),
             space,
             changes: Changes::default(),
             problem: watch::Sender::new(None),
@@ -350,6 +354,12 @@ impl Store {
         self.write(BACKGROUND, claim).await
     }
 
+    /// Returns the error for a request that gets no turn in time.
+    fn busy(&self) -> StoreError {
+        let busy = StoreError::Unavailable("all its connections are busy".to_owned());
+        self.0.problem.borrow().clone().unwrap_or(busy)
+    }
+
     async fn run<T, E>(
         &self,
         owner: &str,
@@ -370,8 +380,7 @@ impl Store {
             let left = Duration::from_millis(deadline.saturating_sub(clock.monotonic_ms()));
             let Ok(turn) = tokio::time::timeout(left + RETRY_PAUSE, turns.acquire(owner)).await
             else {
-                let busy = StoreError::Unavailable("all its connections are busy".to_owned());
-                return Err(self.0.problem.borrow().clone().unwrap_or(busy).into());
+                return Err(self.busy().into());
             };
             if access == Access::Write && self.has_one_writer() {
                 return self.write_in_batch(owner, turn, work).await;
