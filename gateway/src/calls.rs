@@ -1,22 +1,21 @@
-//! Calls from services of this cluster to external servers. Clients' own requests are forwarded by
-//! `http/proxy.rs`.
+//! Calls from other services to the storage and to external servers. They are authorized and
+//! executed like the requests of clients in `http/proxy.rs`, but they have no signature.
 
 use bytes::Bytes;
 use hearth_aws_client::{Body, Service};
 use hearth_aws_protocol::ApiError;
 use hearth_aws_protocol::sigv4::{self, CONTENT_SHA256, digest};
 use hearth_cloudtrail::ApiCall;
-use hearth_kit::{Admission, CallError, Context, Identity, ServiceCall};
+use hearth_kit::{Admission, CallError, Context, Identity, ResponsePrefix, ServiceCall};
 use hearth_node::credentials::{Session, SessionOwner};
-use http::header::CONTENT_TYPE;
-use http::request::Parts;
 use http::{HeaderValue, Request, Response};
 use http_body_util::{BodyExt as _, Limited};
 use serde_json::{Map, Value};
 
 use crate::app::App;
 use crate::platform::audited_call;
-use crate::proxy::{json, s3};
+use crate::proxy::json::JsonRequest;
+use crate::proxy::s3::S3Target;
 use crate::{buckets, proxy};
 
 /// The response size limit, in bytes. It leaves ample room for a CloudFormation template, which has
@@ -25,28 +24,28 @@ const RESPONSE_MAX_BYTES: usize = 32 << 20;
 /// The lifetime of the credentials with which a service signs one request as a role.
 const SIGNING_SESSION_MS: u64 = 60_000;
 
-/// Calls an operation of an external service, with the permissions of the caller.
+/// Calls an operation of DynamoDB, Kinesis or an external SQS, with the permissions of the caller.
 pub(crate) async fn call_external(
     app: &App,
     cx: &Context,
-    admission: &Admission,
+    _admission: &Admission,
     call: ServiceCall<'_>,
 ) -> Result<Map<String, Value>, CallError> {
-    let known =
-        proxy::service_by_name(call.service).and_then(|(_, service)| json::protocol(service));
-    let Some((content_type, [prefix, ..])) = known else {
-        let text = format!("Hearth does not have the service {}.", call.service);
-        return Err(CallError::new("NotImplemented", text, 501));
+    let known = proxy::service_by_name(call.service).filter(|(_, one)| *one != Service::S3);
+    let (name, service) = known.ok_or_else(|| unknown_service(call.service))?;
+    let mut audited = audited_call(cx, name, call.operation);
+    let sending = async {
+        let cx = &cx.within_call();
+        let request = JsonRequest::from_members(app, cx, service, call.operation, call.input)?;
+        if let Some(audited) = &mut audited {
+            audited.set_resource_names(|member| request.text(member));
+        }
+        read_response(Box::pin(request.send(app, cx)).await?, None).await
     };
-    let body = Bytes::from(Value::Object(call.input).to_string());
-    let target = format!("{prefix}.{}", call.operation);
-    let request = Request::post("/")
-        .header(CONTENT_TYPE, content_type)
-        .header("x-amz-target", target)
-        .body(body);
-    let request =
-        request.map_err(|error| CallError::new("InternalFailure", error.to_string(), 500))?;
-    let response = send(app, cx, admission, call.service, request).await?;
+    let response = sending.await;
+    record(app, cx, audited, &response);
+
+    let response = response?;
     let (status, body) = (response.status(), response.into_body());
     let members: Map<String, Value> = match serde_json::from_slice(&body) {
         Ok(members) => members,
@@ -74,7 +73,12 @@ pub(crate) async fn call_external(
     ))
 }
 
-/// Sends a request to an external service, signed with the operator's key.
+fn unknown_service(name: &str) -> CallError {
+    let text = format!("Hearth does not have the service {name}.");
+    CallError::new("NotImplemented", text, 501)
+}
+
+/// Sends a request to S3, with the permissions of the caller.
 pub(crate) async fn send(
     app: &App,
     cx: &Context,
@@ -82,20 +86,29 @@ pub(crate) async fn send(
     service: &str,
     request: Request<Bytes>,
 ) -> Result<Response<Bytes>, CallError> {
-    let Some((name, service)) = proxy::service_by_name(service) else {
-        let text = format!("Hearth does not have the service {service}.");
-        return Err(CallError::new("NotImplemented", text, 501));
-    };
-    let (parts, body) = request.into_parts();
-    let audited = audited_request(cx, name, &parts, &body);
-    let response = forward(app, &cx.within_call(), service, parts, body).await;
-    if let Some(call) = audited {
-        let status = response.as_ref().map_or_else(
-            |failure| failure.status,
-            |response| response.status().as_u16(),
-        );
-        app.record_call(&call, &cx.request.id, status);
+    if service != "s3" {
+        return Err(unknown_service(service));
     }
+    let (mut parts, body) = request.into_parts();
+    let target = S3Target::from_request(&mut parts)?;
+    let operation = target.management_operation();
+    let mut audited = operation.and_then(|operation| audited_call(cx, "s3", operation));
+    if let Some(call) = &mut audited {
+        call.parameters = serde_json::json!({ "bucketName": target.bucket });
+    }
+
+    let sending = async {
+        let (cx, prefix) = (&cx.within_call(), parts.extensions.get().copied());
+        let value = HeaderValue::try_from(hex::encode(digest(&body)));
+        let value = value.expect("a digest is ASCII");
+        parts.headers.insert(CONTENT_SHA256, value);
+        let target = Box::pin(buckets::authorize(app, cx, target, &mut parts)).await?;
+        let request = Request::from_parts(parts, Body::from(body));
+        let response = Box::pin(buckets::send(app, cx, &target, request)).await?;
+        read_response(response, prefix).await
+    };
+    let response = sending.await;
+    record(app, cx, audited, &response);
     response
 }
 
@@ -154,46 +167,27 @@ pub(crate) fn sign(
     Ok(())
 }
 
-/// Starts the CloudTrail event of a request that changes a resource.
-fn audited_request(
-    cx: &Context,
-    service: &'static str,
-    parts: &Parts,
-    body: &[u8],
-) -> Option<Box<ApiCall>> {
-    if service == "s3" {
-        // Harmless: `forward` parses the request again and returns the error.
-        let target = s3::S3Target::from_request(&mut parts.clone()).ok()?;
-        let mut call = audited_call(cx, service, target.management_operation()?)?;
-        call.parameters = serde_json::json!({ "bucketName": target.bucket });
-        return Some(call);
-    }
-    let target = parts.headers.get("x-amz-target")?.to_str().ok()?;
-    let mut call = audited_call(cx, service, target.rsplit_once('.')?.1)?;
-    call.set_resource_names(body);
-    Some(call)
-}
-
-async fn forward(
+/// Completes the CloudTrail event of a call, if it has one.
+fn record(
     app: &App,
     cx: &Context,
-    service: Service,
-    mut parts: Parts,
-    body: Bytes,
+    audited: Option<Box<ApiCall>>,
+    response: &Result<Response<Bytes>, CallError>,
+) {
+    if let Some(call) = audited {
+        let status = response.as_ref().map_or_else(
+            |failure| failure.status,
+            |response| response.status().as_u16(),
+        );
+        app.record_call(&call, &cx.request.id, status);
+    }
+}
+
+/// Reads the body of a response, or only its start.
+async fn read_response(
+    response: Response<Body>,
+    prefix: Option<ResponsePrefix>,
 ) -> Result<Response<Bytes>, CallError> {
-    let prefix = parts.extensions.get().copied();
-    let response = if service == Service::S3 {
-        let value = HeaderValue::try_from(hex::encode(digest(&body)));
-        parts
-            .headers
-            .insert(CONTENT_SHA256, value.expect("a digest is ASCII"));
-        let address = s3::S3Target::from_request(&mut parts)?;
-        let address = Box::pin(buckets::authorize(app, cx, address, &mut parts)).await?;
-        let request = Request::from_parts(parts, Body::from(body));
-        Box::pin(buckets::send(app, cx, &address, request)).await?
-    } else {
-        Box::pin(json::send(app, cx, service, parts, body)).await?
-    };
     let (parts, body) = response.into_parts();
     let body = Limited::new(body, RESPONSE_MAX_BYTES);
     let read = match prefix {

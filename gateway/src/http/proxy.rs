@@ -33,8 +33,9 @@ use crate::app::App;
 use crate::buckets::{self, AuthorizedS3Target};
 use crate::proxy::bucket_tags::{ControlRequest, is_control_request};
 use crate::proxy::chunked::{ChunkedUpload, incomplete_body};
+use crate::proxy::json::JsonRequest;
+use crate::proxy::s3;
 use crate::proxy::website::PageRequest;
-use crate::proxy::{json, s3};
 use crate::{platform, proxy};
 
 /// The largest body of a request with JSON. `BatchWriteItem` has up to 16 MB.
@@ -203,11 +204,17 @@ pub(super) async fn handle(
                 signer, body: sent, ..
             }) => {
                 audit.set_caller(&signer.caller);
-                begin_json_call(audit, &signer, &parts, &sent);
+                begin_json_call(audit, &signer, &parts);
                 let mut cx = platform::context(app, &signer.caller, RequestInfo::default());
                 audit.observe(app, &mut cx, &parts);
-                let reply = json::send(&**app, &cx, service, parts, sent).await;
-                let reply = reply.map(|mut response| {
+                let reply = async {
+                    let request = JsonRequest::parse(&**app, &cx, service, parts, sent).await?;
+                    if let Some(call) = &mut audit.call {
+                        call.set_resource_names(|member| request.text(member));
+                    }
+                    request.send(&**app, &cx).await
+                };
+                let reply = reply.await.map(|mut response| {
                     set_request_id(response.headers_mut(), request_id);
                     response
                 });
@@ -272,16 +279,13 @@ async fn serve_s3_control(
 }
 
 /// Starts the CloudTrail event of a request to DynamoDB, Kinesis or SQS.
-fn begin_json_call(audit: &mut AuditRecord, signer: &Signer, parts: &Parts, body: &[u8]) {
+fn begin_json_call(audit: &mut AuditRecord, signer: &Signer, parts: &Parts) {
     let target = parts
         .headers
         .get("x-amz-target")
         .and_then(|target| target.to_str().ok());
     if let Some((_, operation)) = target.and_then(|target| target.rsplit_once('.')) {
         audit.begin_call(signer, operation, parts);
-    }
-    if let Some(call) = &mut audit.call {
-        call.set_resource_names(body);
     }
 }
 

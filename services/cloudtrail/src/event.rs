@@ -275,11 +275,8 @@ impl ApiCall {
     }
 
     /// Records the resource that a JSON request names, for a service without a model.
-    pub fn set_resource_names(&mut self, body: &[u8]) {
-        // Harmless: the call is recorded without names, and the server rejects a body that is not
-        // JSON.
-        let input: Value = hearth_core::json::from_slice(body).unwrap_or(Value::Null);
-        let name = |member: &str| input[member].as_str().map(shortened);
+    pub fn set_resource_names<'a>(&mut self, text: impl Fn(&str) -> Option<&'a str>) {
+        let name = |member: &str| text(member).map(shortened);
         self.parameters = without_nulls(json!({
             "tableName": name("TableName"),
             "streamName": name("StreamName"),
@@ -289,8 +286,8 @@ impl ApiCall {
             "resourceArn": name("ResourceArn"),
             "resourceARN": name("ResourceARN"),
             "consumerARN": name("ConsumerARN"),
-            "policy": input["Policy"].as_str().map(parameters::fitted),
-            "resourcePolicy": input["ResourcePolicy"].as_str().map(parameters::fitted),
+            "policy": text("Policy").map(parameters::fitted),
+            "resourcePolicy": text("ResourcePolicy").map(parameters::fitted),
         }));
     }
 

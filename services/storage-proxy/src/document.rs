@@ -44,10 +44,27 @@ impl Json {
         let mut input = serde_json::Deserializer::from_slice(body);
         let parsed = Parser(&Cell::new(VALUES_MAX)).deserialize(&mut input);
         let parsed = parsed.and_then(|parsed| input.end().map(|()| parsed));
+        Self::top_level(parsed)
+    }
+
+    /// Converts a value that is parsed already, within the same limits. It must be an object.
+    pub(super) fn from_value(value: Value) -> Result<Self, ApiError> {
+        Self::top_level(Parser(&Cell::new(VALUES_MAX)).deserialize(value))
+    }
+
+    fn top_level(parsed: serde_json::Result<Self>) -> Result<Self, ApiError> {
         match parsed.map_err(|error| ApiError::serialization(error.to_string()))? {
             object @ Self::Object(_) => Ok(object),
             _ => Err(ApiError::serialization("The body must be a JSON object.")),
         }
+    }
+
+    /// Returns about the size of the value as JSON text.
+    pub(super) fn text_bytes(&self) -> usize {
+        let members = self.members().iter();
+        let members = members.map(|(name, value)| name.len() + value.text_bytes());
+        let parts = members.chain(self.elements().iter().map(Self::text_bytes));
+        4 + self.as_str().map_or(0, str::len) + parts.sum::<usize>()
     }
 
     /// Builds an object. `None` if two members have the same name.

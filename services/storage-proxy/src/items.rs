@@ -9,8 +9,7 @@ use hearth_dynamodb::{DataRequest, RequestError, TableAccess};
 use hearth_kit::Context;
 use hearth_routing::BudgetShare;
 use hearth_storage::{Storage, TableOwner};
-use http::request::Parts;
-use http::{Request, Response, StatusCode};
+use http::{HeaderMap, Request, Response, StatusCode};
 
 use super::document::{self, Json, invalid};
 use super::json::{self, Encoding, JsonCall, offload_if_large};
@@ -25,8 +24,8 @@ const INLINE_MAX_BYTES: usize = 16 << 10;
 const ATTRIBUTES_MAX: usize = 1_000;
 
 /// A decoded request, and the text of its operation and its body.
-struct ItemCall<'a> {
-    operation: &'a str,
+struct ItemCall {
+    operation: &'static str,
     request: DataRequest,
     body: Bytes,
 }
@@ -36,7 +35,7 @@ pub(super) async fn send(
     app: &dyn ProxyHost,
     cx: &Context,
     operation: &'static str,
-    parts: Parts,
+    headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response<Body>, ApiError> {
     let _reserved = app.take_memory(Some(cx.account()), hearth_dynamodb::decoded_size(&body))?;
@@ -71,7 +70,7 @@ pub(super) async fn send(
     {
         return Ok(response);
     }
-    Box::pin(forward(app, cx, owner, parts, &call, &accesses)).await
+    Box::pin(forward(app, cx, owner, headers, &call, &accesses)).await
 }
 
 fn rejection(error: &RequestError) -> Response<Body> {
@@ -88,7 +87,7 @@ fn response(status: StatusCode, body: Bytes) -> Response<Body> {
 async fn authorize(
     app: &dyn ProxyHost,
     cx: &Context,
-    call: &ItemCall<'_>,
+    call: &ItemCall,
     accesses: &[TableAccess<'_>],
 ) -> Result<Option<Context>, ApiError> {
     let permissions = |owner: &Context| -> Result<Vec<_>, ApiError> {
@@ -124,7 +123,7 @@ fn permission(owner: &Context, access: &TableAccess<'_>) -> Result<RequiredPermi
 /// Sets the condition keys of a use of a table. Without a partition key, its keys stay unknown.
 fn set_condition_keys(
     needed: &mut RequiredPermission,
-    call: &ItemCall<'_>,
+    call: &ItemCall,
     access: &TableAccess<'_>,
     partition_key: Option<&str>,
 ) {
@@ -168,7 +167,7 @@ async fn execute(
     cx: &Context,
     owner: &Context,
     storage: &Storage,
-    call: ItemCall<'_>,
+    call: ItemCall,
 ) -> Result<Response<Body>, ApiError> {
     let record = app.mirror().account(owner.account());
     let owner = TableOwner {
@@ -192,7 +191,7 @@ async fn execute(
 async fn send_to_node(
     app: &dyn ProxyHost,
     owner: &Context,
-    call: &ItemCall<'_>,
+    call: &ItemCall,
 ) -> Result<Option<Response<Body>>, ApiError> {
     let request = Request::post("/")
         .header(
@@ -217,13 +216,14 @@ async fn forward(
     app: &dyn ProxyHost,
     cx: &Context,
     owner: &Context,
-    parts: Parts,
-    call: &ItemCall<'_>,
+    headers: HeaderMap,
+    call: &ItemCall,
     accesses: &[TableAccess<'_>],
 ) -> Result<Response<Body>, ApiError> {
-    let (body, headers) = (call.body.clone(), parts.headers.clone());
+    let (operation, body) = (call.operation, call.body.clone());
     let _reserved = app.take_memory(Some(cx.account()), document::memory_for(body.len()))?;
-    let parse = move || JsonCall::parse(Service::DynamoDb, &parts, &body);
+    let parse =
+        move || JsonCall::new(Service::DynamoDb, operation, Json::parse(&body)?).normalize();
     let mut forwarded = offload_if_large(call.body.len(), parse).await?;
 
     // The server might understand such a statement, which was not authorized.

@@ -10,10 +10,12 @@ use hearth_aws_protocol::{ApiError, cbor, codes};
 use hearth_dynamodb::DataRequest;
 use hearth_kit::{ArnScope, Context};
 use hearth_node::blocking;
+use hearth_routing::BudgetShare;
 use hearth_storage::ParsedInput;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, TRANSFER_ENCODING};
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode};
+use serde_json::{Map, Value};
 
 use super::document::{self, Json};
 use super::namespace::{self, BatchArns, Namespace};
@@ -46,7 +48,7 @@ const SELECTORS: [&str; 9] = [
 const LARGE_BYTES: usize = 64 << 10;
 
 /// Returns the content type of a service's JSON protocol, and the prefixes of its targets.
-pub fn protocol(service: Service) -> Option<(&'static str, &'static [&'static str])> {
+fn protocol(service: Service) -> Option<(&'static str, &'static [&'static str])> {
     match service {
         Service::DynamoDb => Some((
             "application/x-amz-json-1.0",
@@ -79,41 +81,128 @@ pub(super) struct JsonCall {
     pub(super) input: Json,
 }
 
-/// Authorizes a request and forwards it.
-pub async fn send(
-    app: &dyn ProxyHost,
-    cx: &Context,
-    service: Service,
-    parts: Parts,
-    body: Bytes,
-) -> Result<Response<Body>, ApiError> {
-    match item_operation(&parts).filter(|_| service == Service::DynamoDb) {
-        Some(operation) => items::send(app, cx, operation, parts, body).await,
-        None => Box::pin(send_document(app, cx, service, parts, body)).await,
+/// A request from a client or from another service, which is not authorized yet.
+#[derive(Debug)]
+pub struct JsonRequest {
+    input: RequestInput,
+    /// The client's headers that reach the server.
+    headers: HeaderMap,
+}
+
+#[derive(Debug)]
+enum RequestInput {
+    /// An operation on DynamoDB's items, with the text for their decoder.
+    Items(&'static str, Bytes),
+    Document {
+        call: JsonCall,
+        body_bytes: usize,
+        _memory: BudgetShare,
+    },
+}
+
+impl JsonRequest {
+    /// Parses a client's request.
+    ///
+    /// # Errors
+    /// It is not in the service's protocol, or the account has too many large requests.
+    pub async fn parse(
+        app: &dyn ProxyHost,
+        cx: &Context,
+        service: Service,
+        parts: Parts,
+        body: Bytes,
+    ) -> Result<Self, ApiError> {
+        let is_forwarded = |(name, _): &(&HeaderName, _)| FORWARDED.contains(&name.as_str());
+        let headers = parts.headers.iter().filter(is_forwarded);
+        let headers = headers
+            .map(|(name, value)| (name.clone(), value.clone()))
+            .collect();
+        // Harmless: `JsonCall::parse` rejects a request without a valid target or content type.
+        let named = encoding(service, &parts)
+            .and_then(|_| target(service, &parts))
+            .ok();
+        if let Some(operation) = named.and_then(|(_, name)| item_operation(service, name)) {
+            let input = RequestInput::Items(operation, body);
+            return Ok(Self { input, headers });
+        }
+
+        let body_bytes = body.len();
+        let _memory = app.take_memory(Some(cx.account()), document::memory_for(body_bytes))?;
+        let parse = move || JsonCall::parse(service, &parts, &body);
+        let call = Box::pin(offload_if_large(body_bytes, parse)).await?;
+        let input = RequestInput::Document {
+            call,
+            body_bytes,
+            _memory,
+        };
+        Ok(Self { input, headers })
+    }
+
+    /// Takes the call of another service.
+    ///
+    /// # Errors
+    /// The members are ambiguous, or the account has too many large requests.
+    pub fn from_members(
+        app: &dyn ProxyHost,
+        cx: &Context,
+        service: Service,
+        operation: &str,
+        members: Map<String, Value>,
+    ) -> Result<Self, ApiError> {
+        let (members, headers) = (Value::Object(members), HeaderMap::new());
+        if let Some(operation) = item_operation(service, operation) {
+            let input = RequestInput::Items(operation, members.to_string().into());
+            return Ok(Self { input, headers });
+        }
+        let input = Json::from_value(members)?;
+        let body_bytes = input.text_bytes();
+        let _memory = app.take_memory(Some(cx.account()), document::memory_for(body_bytes))?;
+        let call = JsonCall::new(service, operation, input).normalize()?;
+        let input = RequestInput::Document {
+            call,
+            body_bytes,
+            _memory,
+        };
+        Ok(Self { input, headers })
+    }
+
+    /// Returns a member that is a string, unless the request is one on items.
+    pub fn text(&self, member: &str) -> Option<&str> {
+        match &self.input {
+            RequestInput::Items(..) => None,
+            RequestInput::Document { call, .. } => call.input.text(member),
+        }
+    }
+
+    /// Authorizes and executes the request.
+    pub async fn send(self, app: &dyn ProxyHost, cx: &Context) -> Result<Response<Body>, ApiError> {
+        match self.input {
+            RequestInput::Items(operation, body) => {
+                items::send(app, cx, operation, self.headers, body).await
+            }
+            RequestInput::Document {
+                call,
+                body_bytes,
+                _memory,
+            } => Box::pin(send_document(app, cx, call, self.headers, body_bytes)).await,
+        }
     }
 }
 
-/// Returns the operation of a request to DynamoDB, if it is one on items.
-fn item_operation(parts: &Parts) -> Option<&'static str> {
-    // Harmless: `JsonCall::parse` rejects a request without a valid target or content type.
-    let (_, operation) = encoding(Service::DynamoDb, parts)
-        .and_then(|_| target(Service::DynamoDb, parts))
-        .ok()?;
-    DataRequest::OPERATIONS
-        .into_iter()
-        .find(|one| *one == operation)
+/// Returns an operation, if it is one on DynamoDB's items.
+fn item_operation(service: Service, name: &str) -> Option<&'static str> {
+    let mut all = DataRequest::OPERATIONS.into_iter();
+    all.find(|one| service == Service::DynamoDb && *one == name)
 }
 
 async fn send_document(
     app: &dyn ProxyHost,
     cx: &Context,
-    service: Service,
-    parts: Parts,
-    body: Bytes,
+    mut call: JsonCall,
+    headers: HeaderMap,
+    size: usize,
 ) -> Result<Response<Body>, ApiError> {
-    let _reserved = app.take_memory(Some(cx.account()), document::memory_for(body.len()))?;
-    let (size, headers) = (body.len(), parts.headers.clone());
-    let mut call = offload_if_large(size, move || JsonCall::parse(service, &parts, &body)).await?;
+    let service = call.service;
     let issued_for = tokens::unwrap(app, &mut call);
     // A token that no gateway has issued could be for the stream of any account.
     let must_parse =
@@ -260,7 +349,7 @@ impl JsonCall {
     }
 
     pub(super) fn parse(service: Service, parts: &Parts, body: &[u8]) -> Result<Self, ApiError> {
-        let mut call = if service == Service::Sqs && !parts.headers.contains_key(TARGET) {
+        let call = if service == Service::Sqs && !parts.headers.contains_key(TARGET) {
             Self::parse_form(parts, body)?
         } else {
             let ((prefix, operation), encoding) =
@@ -271,24 +360,30 @@ impl JsonCall {
                 ..Self::new(service, operation, parse_body(encoding, body)?)
             }
         };
-        let shape = match service {
-            Service::DynamoDb => hearth_dynamodb::input_shape(&call.operation),
-            Service::Kinesis => hearth_kinesis::input_shape(&call.operation),
+        call.normalize()
+    }
+
+    /// Drops the members that the model does not have, and rejects those that a server could mistake
+    /// for others.
+    pub(super) fn normalize(mut self) -> Result<Self, ApiError> {
+        let shape = match self.service {
+            Service::DynamoDb => hearth_dynamodb::input_shape(&self.operation),
+            Service::Kinesis => hearth_kinesis::input_shape(&self.operation),
             _ => None,
         };
         if let Some(shape) = shape {
-            call.input.drop_unknown(shape);
+            self.input.drop_unknown(shape);
         }
-        if !call.operation.chars().all(|c| c.is_ascii_alphanumeric()) {
+        if !self.operation.chars().all(|c| c.is_ascii_alphanumeric()) {
             return Err(unknown_operation());
         }
-        for (name, _) in call.input.members() {
+        for (name, _) in self.input.members() {
             let is_variant = |known: &&str| name.eq_ignore_ascii_case(known) && **name != **known;
             if &**name != "StreamArn" && SELECTORS.iter().any(is_variant) {
                 return Err(document::invalid(name));
             }
         }
-        Ok(call)
+        Ok(self)
     }
 
     /// Parses a request of the query protocol. Its path may be that of the queue's URL.
@@ -348,11 +443,7 @@ impl JsonCall {
     }
 
     /// Builds a response on the gateway's own behalf.
-    pub(super) fn response(
-        &self,
-        status: StatusCode,
-        output: &serde_json::Value,
-    ) -> Response<Body> {
+    pub(super) fn response(&self, status: StatusCode, output: &Value) -> Response<Body> {
         let body = namespace::encode(self.encoding, output);
         response(self.service, self.encoding, status, body.into())
     }
@@ -448,7 +539,7 @@ fn parse_body(encoding: Encoding, body: &[u8]) -> Result<Json, ApiError> {
     if encoding == Encoding::Cbor {
         let input = cbor::read(body);
         let input = input.ok_or_else(|| ApiError::serialization("The body is not CBOR."))?;
-        return Json::parse(input.to_string().as_bytes());
+        return Json::from_value(input);
     }
     Json::parse(if body.is_empty() { b"{}" } else { body })
 }
@@ -461,7 +552,7 @@ pub(super) fn has_conditions(app: &dyn ProxyHost, cx: &Context) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
 
@@ -475,7 +566,7 @@ mod tests {
             region: "r",
             account: &account,
         };
-        let input = Json::parse(input.to_string().as_bytes())?;
+        let input = Json::from_value(input.clone())?;
         JsonCall::new(service, operation, input).required_permissions(scope, None)
     }
 

@@ -91,7 +91,7 @@ async fn read(
             ..JsonCall::new(
                 call.service,
                 &call.operation,
-                Json::parse(input.to_string().as_bytes())?,
+                Json::from_value(input.clone())?,
             )
         };
         let (status, body) = fetch(

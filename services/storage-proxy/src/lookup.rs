@@ -248,11 +248,7 @@ pub(super) async fn call(
     operation: &str,
     input: &Value,
 ) -> Result<Option<Value>, ApiError> {
-    let call = JsonCall::new(
-        service,
-        operation,
-        Json::parse(input.to_string().as_bytes())?,
-    );
+    let call = JsonCall::new(service, operation, Json::from_value(input.clone())?);
     let mut request = call.request(&HeaderMap::new())?;
     // A lookup waits in the turn of the resource's owner, as the request that needs it does.
     let names = ["TableName", "StreamName"].map(|member| input[member].as_str());
