@@ -17,6 +17,8 @@ use super::s3::{Object, S3Target};
 use super::{RequiredPermission, lookup};
 use crate::ProxyHost;
 
+/// The AWS managed key of objects. Every caller may use it, so it needs no request to KMS.
+pub(super) const MANAGED_S3_KEY: &str = "alias/aws/s3";
 const ALGORITHM: &str = "x-amz-server-side-encryption";
 const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 const CUSTOMER_ALGORITHM: &str = "x-amz-server-side-encryption-customer-algorithm";
@@ -232,13 +234,14 @@ pub(crate) async fn check_upload(
         (None, None) if !headers.contains_key(CUSTOMER_ALGORITHM) => {
             lookup::describe(app, cx, &bucket).await?.key.clone()
         }
+        (Some("aws:kms" | "aws:kms:dsse"), None) => Some(MANAGED_S3_KEY.to_owned()),
         (_, None) => None,
     };
     headers.remove(KEY_ID);
-    let owner = cx.in_account(&super::bucket_owners::find(app, &address.bucket).await?);
-    if let Some(name) = name
-        && let Some(arn) = resolve(&owner, Service::S3, &name).await?
-    {
+    if let Some(name) = name {
+        let owner = cx.in_account(&super::bucket_owners::find(app, &address.bucket).await?);
+        let arn = resolve(&owner, Service::S3, &name).await?;
+        let arn = arn.unwrap_or_else(|| owner.arn("kms", MANAGED_S3_KEY));
         check_object(cx, &address.object(), &arn, KeyUse::GenerateDataKey).await?;
         let arn = HeaderValue::try_from(arn);
         let arn = arn.map_err(|error| ApiError::internal_failure(error.to_string()))?;

@@ -197,15 +197,20 @@ async fn bucket_encryption(
 ) -> Result<(), ApiError> {
     let document = s3_document(app, &format!("/{name}?encryption")).await?;
     let rules = document.iter().flat_map(|document| &document.children);
-    let mut members = rules.flat_map(|rule| &rule.children);
+    let members = rules.flat_map(|rule| &rule.children);
     description.blocks_customer_keys = members
         .clone()
         .filter(|one| one.name == "BlockedEncryptionTypes")
         .flat_map(|blocked| &blocked.children)
         .any(|kind| kind.text.trim() == "SSE-C");
-    let key = members.find_map(|one| one.member("KMSMasterKeyID").transpose());
-    let key = key.transpose().map_err(|_| unreadable(Service::S3))?;
-    description.key = key.filter(|key| !key.is_empty()).map(str::to_owned);
+    let text = |name: &str| {
+        let found = members.clone().find_map(|one| one.member(name).transpose());
+        found.transpose().map_err(|_| unreadable(Service::S3))
+    };
+    let uses_kms = text("SSEAlgorithm")?.is_some_and(|name| name.starts_with("aws:kms"));
+    let key = text("KMSMasterKeyID")?.filter(|key| !key.is_empty());
+    let key = key.or_else(|| uses_kms.then_some(super::keys::MANAGED_S3_KEY));
+    description.key = key.map(str::to_owned);
     Ok(())
 }
 

@@ -684,3 +684,20 @@ def test_a_table_returns_the_throughput_settings_of_its_indexes(cluster, name):
     [index] = table["GlobalSecondaryIndexes"]
     assert (index["OnDemandThroughput"], index["WarmThroughput"]["Status"]) == (limit["OnDemandThroughput"], "ACTIVE")
     dynamodb.delete_table(TableName=name)
+
+
+def test_an_object_with_the_aws_managed_key_says_so(cluster, s3, name):
+    s3.create_bucket(Bucket=name)
+    s3.put_object(Bucket=name, Key="plain")
+    s3.put_object(Bucket=name, Key="asked", ServerSideEncryption="aws:kms")
+    rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms"}}
+    s3.put_bucket_encryption(Bucket=name, ServerSideEncryptionConfiguration={"Rules": [rule]})
+    s3.put_object(Bucket=name, Key="default")
+    found = [s3.get_object(Bucket=name, Key=key) for key in ("plain", "asked", "default")]
+    account = cluster.client(service="sts").get_caller_identity()["Account"]
+    managed = ("aws:kms", f"arn:aws:kms:{cluster.info['region']}:{account}:alias/aws/s3")
+    assert [(one["ServerSideEncryption"], one.get("SSEKMSKeyId")) for one in found] == [
+        ("AES256", None),
+        managed,
+        managed,
+    ]
