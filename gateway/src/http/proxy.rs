@@ -30,7 +30,7 @@ use super::signed::Signer;
 use super::signed::{self, SignedRequestRejection};
 use super::{body, hosts, origin, services};
 use crate::app::App;
-use crate::buckets::{self, AuthorizedS3Target};
+use crate::buckets::{self, AuthorizedS3Target, CrossOriginRequest};
 use crate::proxy::bucket_tags::{ControlRequest, is_control_request};
 use crate::proxy::chunked::{ChunkedUpload, incomplete_body};
 use crate::proxy::json::JsonRequest;
@@ -158,9 +158,9 @@ async fn browser_request(
             .error_response(&error, &request_info.id)
             .map(Body::from)
     });
-    response
-        .headers_mut()
-        .extend(request.cors_headers().await.unwrap_or_default());
+    if let Some(page) = CrossOriginRequest::new(head, bucket) {
+        page.add_headers(&**app, response.headers_mut()).await;
+    }
     Some(response)
 }
 
@@ -180,7 +180,7 @@ pub(super) async fn handle(
         mut protocol,
     } = target;
     (audit.service, audit.operation) = (name, Some(OPERATION));
-    let mut reads_bucket = false;
+    let (mut reads_bucket, mut page) = (false, None);
     let passed = if service == Service::S3 && is_control_request(&parts) {
         protocol = UnmodeledService::named(&parts, name);
         Box::pin(serve_s3_control(
@@ -192,6 +192,7 @@ pub(super) async fn handle(
             Ok(url) => {
                 let is_read = matches!(parts.method, Method::GET | Method::HEAD);
                 reads_bucket = is_read && !url.bucket.is_empty() && url.key.is_empty();
+                page = CrossOriginRequest::new(&parts, &url.bucket).map(Box::new);
                 let head = S3Head { parts, url };
                 forward_s3_request(app, client, head, body, request_id, audit).await
             }
@@ -223,6 +224,7 @@ pub(super) async fn handle(
             Err(reject) => Err(reject),
         }
     };
+    let page = page.filter(|_| passed.is_err());
     let mut handled = match passed.inspect_err(|rejection| audit.set_error(&rejection.error)) {
         Ok(response) => HandledResponse {
             response: response.map(|body| Either::Right(tonic::body::Body::new(body))),
@@ -233,6 +235,9 @@ pub(super) async fn handle(
             must_close,
         },
     };
+    if let Some(page) = page {
+        Box::pin(page.add_headers(&**app, handled.response.headers_mut())).await;
+    }
     if reads_bucket {
         add_bucket_region(&mut handled.response, &app.options.region);
     }

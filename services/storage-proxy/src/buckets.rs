@@ -17,7 +17,8 @@ use hearth_core::policy::Policy;
 use hearth_kit::Context;
 use hearth_s3events::{EventLookup, FormUpload, TrackedRequest, configure};
 use http::header::{
-    CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, ORIGIN, TRANSFER_ENCODING,
+    ACCESS_CONTROL_REQUEST_METHOD, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, ORIGIN,
+    TRANSFER_ENCODING, VARY,
 };
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
@@ -325,6 +326,38 @@ pub async fn preflight(
     let unsigned = HeaderValue::from_static(UNSIGNED_PAYLOAD);
     head.headers.insert(CONTENT_SHA256, unsigned);
     pass(app, Request::from_parts(head, Body::from(""))).await
+}
+
+/// A request of a web page to a bucket.
+#[derive(Debug)]
+pub struct CrossOriginRequest(Request<()>);
+
+impl CrossOriginRequest {
+    /// Returns `None` if a request has no origin, or is a preflight.
+    pub fn new(head: &Parts, bucket: &str) -> Option<Self> {
+        let origin = head.headers.get(ORIGIN);
+        let origin = origin.filter(|_| head.method != Method::OPTIONS && !bucket.is_empty())?;
+        let preflight = Request::options(format!("/{bucket}"))
+            .header(ORIGIN, origin)
+            .header(ACCESS_CONTROL_REQUEST_METHOD, head.method.as_str())
+            .header(CONTENT_SHA256, UNSIGNED_PAYLOAD);
+        // Harmless: the name of a bucket is valid in a URL.
+        preflight.body(()).ok().map(Self)
+    }
+
+    /// Adds the CORS headers to a response that the gateway makes itself, such as a denial. The
+    /// server has the bucket's rules, and evaluates them for a preflight request.
+    pub async fn add_headers(self, app: &dyn ProxyHost, headers: &mut HeaderMap) {
+        // Harmless: without CORS headers, a browser only hides the response from the page.
+        let Ok(allowed) = pass(app, self.0.map(|()| Body::from(""))).await else {
+            return;
+        };
+        for (name, value) in allowed.headers() {
+            if name.as_str().starts_with("access-control-") || name == VARY {
+                headers.append(name, value.clone());
+            }
+        }
+    }
 }
 
 /// Replaces the `Location` of a completed upload, because the server does not know the URL at which

@@ -378,3 +378,12 @@ def test_public_acls_grant_reading_where_the_bucket_allows_them(cluster, s3, buc
     s3.put_bucket_acl(Bucket=bucket, ACL="private")
     own("BucketOwnerEnforced")
     assert [status("/put"), status("")] == [403, 403]
+
+
+def test_a_page_that_the_cors_rules_allow_can_read_a_denial(cluster, s3, bucket):
+    rule = {"AllowedOrigins": [PAGE], "AllowedMethods": ["GET"]}
+    s3.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": [rule]})
+    for method, origin, allowed in [("GET", PAGE, PAGE), ("GET", "https://other", None), ("PUT", PAGE, None)]:
+        response = request(cluster, method, f"/{bucket}/private", Origin=origin)
+        assert (response.status, response.getheader("Access-Control-Allow-Origin")) == (403, allowed)
+    assert request(cluster, "OPTIONS", f"/{bucket}/private").status == 400

@@ -15,7 +15,7 @@ use hearth_aws_protocol::{ApiError, ErrorCode};
 use hearth_kit::{Context, RequestInfo};
 use hearth_lambda::errors::too_busy;
 use hearth_routing::BudgetShare;
-use http::header::{ACCESS_CONTROL_REQUEST_METHOD, CONTENT_TYPE, ETAG, LOCATION, ORIGIN, VARY};
+use http::header::{CONTENT_TYPE, ETAG, LOCATION};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use http_body_util::BodyExt as _;
@@ -177,42 +177,6 @@ impl FormRequest<'_> {
         let mut response = Response::new(Body::from(body));
         (*response.status_mut(), *response.headers_mut()) = (status, headers);
         response
-    }
-
-    /// Returns the CORS headers for the response to a form upload. The S3 server never sees the
-    /// browser's POST, so the gateway sends it a preflight request to have the bucket's CORS rules
-    /// evaluated.
-    // Harmless: without CORS headers, a browser only hides the response from the page.
-    pub(in crate::http) async fn cors_headers(&self) -> Option<HeaderMap> {
-        let headers = HeaderMap::from_iter([
-            (ORIGIN, self.head.headers.get(ORIGIN)?.clone()),
-            (
-                ACCESS_CONTROL_REQUEST_METHOD,
-                HeaderValue::from_static("POST"),
-            ),
-        ]);
-        let request = ObjectRequest {
-            method: Method::OPTIONS,
-            bucket: self.bucket,
-            key: "",
-            query: "",
-            headers,
-        };
-        let response = proxy::forward(
-            &**self.app,
-            Service::S3,
-            request.with_body(Bytes::new()).ok()?,
-        )
-        .await
-        .ok()?;
-        let cors = response
-            .headers()
-            .iter()
-            .filter(|(name, _)| name.as_str().starts_with("access-control-") || *name == VARY);
-        Some(
-            cors.map(|(name, value)| (name.clone(), value.clone()))
-                .collect(),
-        )
     }
 }
 
