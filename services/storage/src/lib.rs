@@ -32,7 +32,8 @@ pub use self::dynamodb::TableOwner;
 pub use self::json::ParsedInput;
 pub use self::s3::{
     COPY_SOURCE, ContentOptions, ObjectServerOptions, QueryParameters, Requester,
-    RequesterIdentity, ResourceLevel, S3Call, S3Operation, canonical_user_id,
+    RequesterIdentity, ResourceLevel, S3Call, S3Operation, canonical_user_id, validate_cors,
+    validate_website,
 };
 pub use self::services::{ResponseBody, Storage};
 pub use self::space::MANAGEMENT;

@@ -8,25 +8,11 @@ use http::request::Parts;
 use http::{HeaderMap, Response};
 
 use super::error;
-use super::kinds::require;
 use crate::xml::Element;
-
-const RULES_MAX: usize = 100;
-const METHODS: [&str; 5] = ["DELETE", "GET", "HEAD", "POST", "PUT"];
 
 fn values<'a>(rule: &'a Element, name: &'a str) -> impl Iterator<Item = &'a str> {
     let named = rule.children.iter().filter(move |child| child.name == name);
     named.map(|child| child.text.as_str())
-}
-
-pub(super) fn validate(rules: &Element) -> Result<(), ApiError> {
-    rules.check_child_names(&["CORSRule"])?;
-    require((1..=RULES_MAX).contains(&rules.children.len()))?;
-    rules.children.iter().try_for_each(|rule| {
-        let has = |name| values(rule, name).next().is_some();
-        let is_known = values(rule, "AllowedMethod").all(|method| METHODS.contains(&method));
-        require(has("AllowedOrigin") && has("AllowedMethod") && is_known)
-    })
 }
 
 /// Returns the response headers of the first rule that matches a request or its preflight.

@@ -116,7 +116,7 @@ impl Kind {
         let mut document = Element::parse(body)?;
         require(document.name == self.root)?;
         match self.name {
-            "cors" => super::cors::validate(&document)?,
+            "cors" => hearth_storage::validate_cors(&document)?,
             "ownershipControls" => {
                 require(ownership(&document).is_some_and(|one| OWNERSHIPS.contains(&one)))?;
             }
@@ -125,10 +125,7 @@ impl Kind {
                 return Err(not_implemented("Hearth does not implement Requester Pays."));
             }
             "tagging" if validate_tags(&document)? == 0 => return Ok(None),
-            "website" => {
-                let mut names = document.children.iter().map(|child| &*child.name);
-                require(names.any(|one| matches!(one, "IndexDocument" | "RedirectAllRequestsTo")))?;
-            }
+            "website" => hearth_storage::validate_website(&document)?,
             _ => {}
         }
         Ok(Some(document.document()))

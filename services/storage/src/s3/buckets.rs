@@ -353,15 +353,15 @@ pub(super) async fn put_versioning(
     {
         return Err(s3_error!(NotImplemented, "This server has no MFA delete."));
     }
-    let status = wanted
-        .status
-        .filter(|status| matches!(status.as_str(), "Enabled" | "Suspended"));
-    let Some(status) = status else {
+    let Some(status) = wanted.status else {
         return Err(s3_error!(
             IllegalVersioningConfigurationException,
             "The Versioning element must be specified"
         ));
     };
+    if !matches!(status.as_str(), "Enabled" | "Suspended") {
+        return Err(error::malformed_xml());
+    }
     let name = input.bucket;
     let changed = store.write(move |_, tx, _| {
         let bucket = lock(tx, &name)?;

@@ -358,8 +358,11 @@ impl S3Call {
         call.check_known()?;
 
         let operation = call.operation;
-        call.parameters
-            .retain(|(name, _)| operation.has_parameter(name));
+        call.parameters.retain(|(name, value)| {
+            let is_unset = value.as_deref().is_none_or(str::is_empty)
+                && matches!(name.as_str(), "encoding-type" | "part-number-marker");
+            operation.has_parameter(name) && !is_unset
+        });
         Ok(call)
     }
 
@@ -535,6 +538,7 @@ pub(crate) mod tests {
                 "list-type start-after",
             ),
             ("GET", "/b/k?1234&versionId=1", "versionId"),
+            ("GET", "/b/k?uploadId=1&part-number-marker=", "uploadId"),
             ("HEAD", "/b/k?tagging", ""),
             (
                 "PUT",

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use hearth_aws_protocol::ApiError;
+use hearth_aws_protocol::xml::Element;
 use s3s::dto::*;
 use s3s::xml::{Deserialize, Deserializer};
 use s3s::{S3Result, s3_error};
@@ -10,7 +12,7 @@ use time::{OffsetDateTime, Time};
 
 use super::error::{self, malformed_xml};
 use super::lifecycle::RETAINED_MAX;
-use super::{locks, tags};
+use super::{locks, tags, validate_cors, validate_website};
 
 /// The longest id of a lifecycle rule.
 const RULE_ID_MAX_CHARS: usize = 255;
@@ -26,6 +28,23 @@ fn read<'d, T: Deserialize<'d>>(document: &'d [u8]) -> S3Result<T> {
 pub(super) fn valid<T: for<'d> Deserialize<'d>>(document: Bytes) -> S3Result<Bytes> {
     read::<T>(&document)?;
     Ok(document)
+}
+
+fn check_element(
+    document: Bytes,
+    validate: fn(&Element) -> Result<(), ApiError>,
+) -> S3Result<Bytes> {
+    let validated = Element::parse(&document).and_then(|element| validate(&element));
+    validated.map_err(|error| error::from_api(&error))?;
+    Ok(document)
+}
+
+pub(super) fn cors(document: Bytes) -> S3Result<Bytes> {
+    check_element(valid::<CORSConfiguration>(document)?, validate_cors)
+}
+
+pub(super) fn website(document: Bytes) -> S3Result<Bytes> {
+    check_element(valid::<WebsiteConfiguration>(document)?, validate_website)
 }
 
 /// Rejects the document of a setting that this server cannot honour.

@@ -60,7 +60,7 @@ impl DownloadHeaders {
                 "if-modified-since" => parsed.condition.if_modified_since = date(),
                 "if-unmodified-since" => parsed.condition.if_unmodified_since = date(),
                 // Harmless: see above.
-                "range" => parsed.range = Range::parse(&text()).ok(),
+                "range" if value != "bytes=-" => parsed.range = Range::parse(&text()).ok(),
                 "x-amz-checksum-mode" => parsed.wants_checksum = true,
                 "x-amz-server-side-encryption" => {
                     return Err(customer_keys::not_for_downloads(&text()));
@@ -286,6 +286,7 @@ mod tests {
             ("bytes=-0", true),
             ("bytes=1-0", false),
             ("bytes=0-1,3-4", false),
+            ("bytes=-", false),
             ("0-1", false),
         ] {
             let headers = HeaderMap::from_iter([(http::header::RANGE, range.parse().unwrap())]);

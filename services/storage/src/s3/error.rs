@@ -3,6 +3,7 @@
 
 use std::io;
 
+use hearth_aws_protocol::ApiError;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -36,6 +37,13 @@ pub(super) fn custom_error(code: &'static str, status: StatusCode, text: &'stati
     let mut error = S3Error::with_message(S3ErrorCode::Custom(code.into()), text);
     error.set_status_code(status);
     error
+}
+
+pub(super) fn from_api(error: &ApiError) -> S3Error {
+    let code = S3ErrorCode::Custom(error.code().name.into());
+    let mut converted = S3Error::with_message(code, error.message().to_owned());
+    converted.set_status_code(error.status());
+    converted
 }
 
 /// Returns the error for a document that is not valid.

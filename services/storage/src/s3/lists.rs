@@ -31,6 +31,19 @@ pub(super) fn encoded(key: &str) -> String {
 }
 
 impl Encoding {
+    pub(super) fn new(requested: Option<EncodingType>) -> S3Result<Self> {
+        match requested.as_ref().map(EncodingType::as_str) {
+            None | Some(EncodingType::URL) => Ok(Self(requested)),
+            Some(other) => Err(error::with(
+                s3_error!(
+                    InvalidArgument,
+                    "Invalid Encoding Method specified in Request"
+                ),
+                [("ArgumentName", "encoding-type"), ("ArgumentValue", other)],
+            )),
+        }
+    }
+
     pub(super) fn of(&self, text: String) -> String {
         match self.0 {
             Some(_) => encoded(&text),
@@ -107,7 +120,7 @@ pub(super) async fn objects(
     };
     let max_entries = wanted.max_entries;
     let (page, owners, headers) = page(store, input.bucket.clone(), wanted).await?;
-    let encoding = Encoding(input.encoding_type);
+    let encoding = Encoding::new(input.encoding_type)?;
     let delimiter = input.delimiter.filter(|delimiter| !delimiter.is_empty());
     let delimiter = delimiter.map(|delimiter| encoding.of(delimiter));
     let output = ListObjectsOutput {
@@ -146,7 +159,7 @@ pub(super) async fn objects_v2(
                     "The continuation token provided is incorrect"
                 )
             };
-            read.ok_or_else(incorrect)?
+            read.filter(|key| !key.is_empty()).ok_or_else(incorrect)?
         }
     };
     let wanted = ListQuery {
@@ -158,7 +171,7 @@ pub(super) async fn objects_v2(
     };
     let max_entries = wanted.max_entries;
     let (page, owners, headers) = page(store, input.bucket.clone(), wanted).await?;
-    let encoding = Encoding(input.encoding_type);
+    let encoding = Encoding::new(input.encoding_type)?;
     let owners = Some(&owners).filter(|_| input.fetch_owner == Some(true));
     let output = ListObjectsV2Output {
         name: Some(input.bucket),
@@ -236,7 +249,7 @@ pub(super) async fn all_versions(
     };
     let max_entries = wanted.max_entries;
     let (page, owners, _) = page(store, input.bucket.clone(), wanted).await?;
-    let encoding = Encoding(input.encoding_type);
+    let encoding = Encoding::new(input.encoding_type)?;
     let (mut versions, mut markers) = (Vec::new(), Vec::new());
     for (version, is_latest) in page.versions {
         let last_modified = Some(timestamp(version.modified));

@@ -8,7 +8,7 @@
 //! - `contents` stores them, `garbage` deletes them, and `backups` copies them.
 //! - `frontend` is the path of a request, and `body` checks its body.
 //! - `requests` and `responses` have what the crate lacks on the wire.
-//! - `settings` stores the documents of buckets, and `documents` validates them.
+//! - `settings` stores the documents of buckets, and `documents` and `web_settings` validate them.
 //! - `lifecycle` has the rules by which objects expire, and `expiry` deletes them.
 //! - `versions` and `walk` read the index; the other modules are handlers.
 
@@ -53,6 +53,7 @@ mod upload_lists;
 mod uploads;
 mod versions;
 mod walk;
+mod web_settings;
 
 use std::sync::Arc;
 
@@ -72,6 +73,7 @@ pub use self::ownership::{Requester, RequesterIdentity, canonical_user_id};
 use self::raw_headers::RawHeaders;
 use self::store::BucketStore;
 pub(crate) use self::tables::{LOCAL_TABLES, TABLES};
+pub use self::web_settings::{validate_cors, validate_website};
 use crate::StartError;
 use crate::services::Options;
 use crate::store::Store;

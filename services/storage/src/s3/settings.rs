@@ -66,7 +66,7 @@ const KINDS: [SettingKind; 15] = [
             "NoSuchCORSConfiguration",
             "The CORS configuration does not exist",
         ),
-        settle: valid::<CORSConfiguration>,
+        settle: documents::cors,
     },
     SettingKind {
         name: "encryption",
@@ -157,7 +157,7 @@ const KINDS: [SettingKind; 15] = [
             "NoSuchWebsiteConfiguration",
             "The specified bucket does not have a website configuration",
         ),
-        settle: valid::<WebsiteConfiguration>,
+        settle: documents::website,
     },
     SettingKind {
         name: "policyStatus",

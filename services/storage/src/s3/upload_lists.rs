@@ -148,7 +148,7 @@ pub(super) async fn of_uploads(
         let marker = marker.as_deref().filter(|marker| !marker.is_empty());
         page(store, tx, &bucket, &wanted, marker)
     });
-    let (found, encoding) = (found.await?, Encoding(input.encoding_type));
+    let (found, encoding) = (found.await?, Encoding::new(input.encoding_type)?);
     // A page that ends with a common prefix has no markers, as on AWS.
     let last = found.uploads.last().cloned().unwrap_or_default();
     let uploads = found.uploads.into_iter().map(|upload| MultipartUpload {
