@@ -476,9 +476,15 @@ async fn delete_objects(
     mut list: Element,
 ) -> Result<Response<Body>, ApiError> {
     list.check_child_names(&["Object", "Quiet"])?;
+    // Bucket events need to recognize a quiet request, so it gets one spelling.
     let quiet = list
         .member("Quiet")?
-        .map(|text| Element::leaf("Quiet", text));
+        .map(|text| text.trim().to_ascii_lowercase());
+    let quiet = match quiet.as_deref() {
+        None | Some("false" | "0") => None,
+        Some("true" | "1") => Some(Element::leaf("Quiet", "true")),
+        Some(_) => return Err(malformed()),
+    };
     list.children.retain(|child| child.name == "Object");
     if list.name != "Delete" || !(1..=DELETIONS_MAX).contains(&list.children.len()) {
         return Err(malformed());

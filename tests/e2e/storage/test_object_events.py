@@ -9,6 +9,7 @@ from botocore.exceptions import ClientError
 
 from support.harness import Cluster, create, permit_service, until
 from support.object_events import APP, configure
+from support.principals import allow, create_user
 
 
 @pytest.fixture(scope="module")
@@ -47,7 +48,13 @@ def test_a_function_gets_the_events_of_its_prefix(cluster, s3):
     s3.put_object(Bucket="incoming", Key="old/a", Body=b"1")
     s3.put_object(Bucket="incoming", Key="new/a b", Body=b"1234")
     s3.copy_object(Bucket="incoming", Key="new/copy", CopySource={"Bucket": "incoming", "Key": "old/a"})
-    s3.delete_objects(Bucket="incoming", Delete={"Objects": [{"Key": "new/a b"}, {"Key": "new/none"}], "Quiet": True})
+    s3.delete_objects(Bucket="incoming", Delete={"Objects": [{"Key": "new/a b"}], "Quiet": True})
+    user = create_user(cluster, allow("s3:DeleteObject")).s3
+    respell = lambda request, **_: setattr(request, "data", request.data.replace(b">true<", b">TRUE<"))
+    user.meta.events.register("before-sign.s3.DeleteObjects", respell)
+    assert "Deleted" not in user.delete_objects(
+        Bucket="incoming", Delete={"Objects": [{"Key": "new/none"}], "Quiet": True}
+    )
 
     expected = {
         ("ObjectCreated:Copy", "new/copy"),
