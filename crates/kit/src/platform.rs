@@ -145,9 +145,9 @@ pub trait Platform: Debug + Send + Sync {
     /// `None` if the account has no such user or role.
     fn identity(&self, account: &AccountId, arn: &str) -> Option<(Caller, Permissions)>;
 
-    /// Sends a request to an external server that the operator configured for a service, such as
-    /// `s3`. The request's URI is a path, and the operator's key signs the request. The caller of
-    /// the context needs the permissions for the request.
+    /// Sends a request to S3, on the cluster's storage or on an external server. Any other service
+    /// than `s3` is rejected. The request's URI is a path. The caller of the context needs the
+    /// permissions for the request.
     async fn send(
         &self,
         cx: &Context,

@@ -245,7 +245,7 @@ impl S3Target {
             let sent =
                 sent.filter_map(|(name, value)| action_for_header(name.as_str(), value, owner));
             for action in BTreeSet::from_iter(sent) {
-                // The object does not exist yet. Whoever may create it may choose its ACL.
+                // The object does not exist yet. A caller that may create it may choose its ACL.
                 all.push(RequiredPermission {
                     acl: (action == "s3:PutObjectAcl").then_some(AclHolder::BucketOfNewObject),
                     ..object.needed(action, headers)
