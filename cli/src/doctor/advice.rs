@@ -22,9 +22,10 @@ pub(super) enum Problem<'a> {
 impl Problem<'_> {
     pub(super) fn on_machines(self) -> String {
         match self {
-            Self::SilentNode(_, id) => format!(
+            Self::SilentNode(_, None) => "check the nodes and the load of that machine; only if it is lost, see docs/operate/operations.md, \"A machine is lost\"".into(),
+            Self::SilentNode(_, Some(id)) => format!(
                 "check the nodes and the load of that machine; only if it is lost, run `hearth leave --machine {}` on another",
-                id.map_or_else(|| "NUMBER".to_owned(), |id| machine_number(id).to_string())
+                machine_number(id)
             ),
             Self::MissingRole(role) => format!("start one, or join a machine with --role {role}"),
             Self::NoLeader => "bring controllers back. If they run, see docs/operate/multi-node.md, \"Slow machines and links\"; if not, docs/operate/operations.md, \"Most controllers are lost\"".into(),
@@ -32,8 +33,8 @@ impl Problem<'_> {
             Self::MixedReleases => "run `hearth upgrade` on each machine that `hearth nodes` shows with the older one".into(),
             Self::StorageDown => "run `hearth doctor` on that machine; if its data is lost, see docs/operate/backup.md".into(),
             Self::ObjectServerDown => "start that server, or correct `[objects]` in /etc/hearth/storage.toml".into(),
-            Self::MissingStandbys => "`patronictl list` shows which machine is missing or not `streaming`. Start it. A standby that missed WAL copies the database again by itself, and `journalctl -u hearth-database` on its machine says what it is waiting for (docs/operate/database.md)".into(),
-            Self::BackupsFail => "`journalctl -u hearth@controller` says why they fail; `hearth backup FILE` takes one now".into(),
+            Self::MissingStandbys => "on a machine with a controller, `/var/lib/hearth/packs/postgres/bin/patronictl -c /etc/hearth/database/patroni.yaml list` shows which machine is missing or not `streaming`. Start it. A standby that missed WAL copies the database again by itself, and `journalctl -u hearth-database` on its machine says what it is waiting for (docs/operate/database.md)".into(),
+            Self::BackupsFail => "`journalctl -u hearth@controller` says why they fail; `hearth backup hearth.tar` takes one now".into(),
         }
     }
 

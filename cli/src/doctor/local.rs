@@ -11,7 +11,7 @@ use hearth_worker::sandbox::native::diagnose_host;
 
 use super::Report;
 use crate::machine::database::{self, MAINTAIN_UNIT, firewall};
-use crate::machine::{ClusterSettings, DATA_DIR, LocalNode, Machine, probe, systemd};
+use crate::machine::{ClusterSettings, DATA_DIR, LocalNode, Machine, floating_ip, probe, systemd};
 
 /// The free space below which a disk gets a warning, in bytes.
 const DISK_LOW_BYTES: u64 = 5 << 30;
@@ -31,7 +31,11 @@ pub(super) async fn check(
     if has_worker {
         check_sandboxes(report);
     }
-    super::host::check(report, has_worker).await?;
+    let vrrp_peers = machine
+        .map(floating_ip::peers)
+        .transpose()?
+        .unwrap_or_default();
+    super::host::check(report, has_worker, &vrrp_peers).await?;
     let Some(machine) = machine else {
         check_disk(report, data_dir.unwrap_or_else(|| DATA_DIR.as_ref()));
         if !systemd::is_running() {
@@ -60,8 +64,16 @@ pub(super) async fn check(
     }
     report.otherwise_ok("certificates", "valid, and not due for renewal");
     check_disks(report, &nodes);
-    if database::runs_on(machine, &ClusterSettings::load()?) {
+    let cluster = ClusterSettings::load()?;
+    if database::runs_on(machine, &cluster) {
         check_database_ports(report).await;
+    }
+    if let Some(ip) = cluster.floating_ip {
+        let fix = "`journalctl -u hearth-floating-ip` on the machines with a controller says why";
+        match floating_ip::holder(ip, machine).await {
+            Ok(holder) => report.ok("address", format!("{ip} is on {holder}")),
+            Err(error) => report.warn("address", format!("{ip}: {error:#}"), fix),
+        }
     }
     for dir in nodes.iter().filter_map(|node| node.runtimes_dir.as_ref()) {
         check_packs(report, dir);

@@ -115,7 +115,7 @@ pub(crate) fn runs_on(machine: &Machine, cluster: &ClusterSettings) -> bool {
 }
 
 /// Returns the sorted IP addresses of controllers.
-fn addresses(controllers: &[String]) -> anyhow::Result<Vec<IpAddr>> {
+pub(super) fn addresses(controllers: &[String]) -> anyhow::Result<Vec<IpAddr>> {
     let mut addresses = Vec::new();
     for text in controllers {
         let address = text.parse::<SocketAddr>();

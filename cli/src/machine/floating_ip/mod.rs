@@ -99,6 +99,59 @@ pub(super) async fn check_machine(
     Ok(())
 }
 
+/// Returns the addresses of the other machines with a controller.
+fn other_machines(machine: &Machine) -> anyhow::Result<Vec<IpAddr>> {
+    let all = super::database::addresses(&machine.known_controllers()?)?;
+    Ok(all
+        .into_iter()
+        .filter(|other| *other != machine.address)
+        .collect())
+}
+
+/// Returns the machines whose VRRP this one must receive.
+pub(crate) fn peers(machine: &Machine) -> anyhow::Result<Vec<IpAddr>> {
+    match ClusterSettings::load()?.floating_ip {
+        Some(ip) if Interface::for_floating(ip, machine)?.is_some() => other_machines(machine),
+        _ => Ok(Vec::new()),
+    }
+}
+
+/// Describes the machine that has the floating address: the one with the same hardware address.
+///
+/// # Errors
+/// None of the cluster's machines has it.
+pub(crate) async fn holder(ip: Ipv4Addr, machine: &Machine) -> anyhow::Result<String> {
+    if Interface::find(ip.into())?.is_some() {
+        return Ok(format!("this machine, {}", machine.address));
+    }
+    // Any attempt to connect makes the kernel resolve the address, also if a firewall rejects it.
+    let hardware_address = async |address: IpAddr| {
+        let connecting = tokio::net::TcpStream::connect((address, super::configs::CONTROLLER_PORT));
+        // Harmless: only the kernel's lookup matters, and not whether the connection opens.
+        drop(tokio::time::timeout(ARP_WAIT, connecting).await);
+        let entry = systemd::run("ip", &["neigh", "show", "to", &address.to_string()]).await?;
+        let mut words = entry
+            .split_whitespace()
+            .skip_while(|word| *word != "lladdr");
+        anyhow::Ok(words.nth(1).map(str::to_owned))
+    };
+    let own = Interface::find(machine.address)?;
+    if !own.is_some_and(|own| own.has_in_subnet(ip)) {
+        return Ok(
+            "another subnet: `hearth doctor` on a machine there names the holder".to_owned(),
+        );
+    }
+    let wanted = hardware_address(ip.into())
+        .await?
+        .context("no machine has it")?;
+    for other in other_machines(machine)? {
+        if hardware_address(other).await?.as_ref() == Some(&wanted) {
+            return Ok(format!("the machine {other}"));
+        }
+    }
+    bail!("it is on {wanted}, which is none of the machines that respond")
+}
+
 /// Whether this machine has an address, or a neighbor responds to ARP for it. Unlike ping, that
 /// works through any firewall.
 async fn is_in_use(ip: Ipv4Addr, interface: &Interface) -> anyhow::Result<bool> {
