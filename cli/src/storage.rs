@@ -49,6 +49,15 @@ enum StorageCommand {
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
     },
+    /// Move the contents of objects from PostgreSQL to an S3 server, while the cluster serves.
+    ///
+    /// First name the server under `[objects]` on all storage nodes, and restart them. The nodes do the
+    /// work, so you can interrupt this command, and run it again to see the progress.
+    MoveObjects {
+        /// Configuration file of a storage node.
+        #[arg(long, value_name = "FILE", default_value = "/etc/hearth/storage.toml")]
+        config: PathBuf,
+    },
     /// Detach the cluster from its buckets, tables and streams, so that storage nodes accept an
     /// empty or different database. It deletes nothing.
     Reset(MembersArgs),
@@ -72,6 +81,7 @@ pub(crate) async fn run(args: StorageArgs) -> anyhow::Result<()> {
     match args.command {
         None => role::storage(args.role).await,
         Some(StorageCommand::Check(args)) => Box::pin(storage_check::run(args)).await,
+        Some(StorageCommand::MoveObjects { config }) => Box::pin(move_objects(&config)).await,
         Some(StorageCommand::Reset(at)) => Box::pin(crate::store_id::reset(&at)).await,
         Some(StorageCommand::Backup(args)) => {
             let temporary = backup::temporary_path(&args.out)?;
@@ -100,6 +110,20 @@ pub(crate) async fn run(args: StorageArgs) -> anyhow::Result<()> {
             Ok(())
         }
     }
+}
+
+async fn move_objects(file: &Path) -> anyhow::Result<()> {
+    const REPORT_EVERY: std::time::Duration = std::time::Duration::from_secs(5);
+    let (options, node_env) = (config::load(file)?, hearth_node::NodeEnv::system());
+    let started = hearth_storage::ContentMove::start(&options, &node_env).await;
+    let running = started.with_context(|| file.display().to_string())?;
+    eprintln!("the storage nodes begin within 20 s, and continue if you stop this command");
+    while let count @ 1.. = running.remaining_chunks().await? {
+        eprintln!("{count} chunks of up to 1 MiB are still in the database");
+        tokio::time::sleep(REPORT_EVERY).await;
+    }
+    println!("the contents of all objects are on the S3 server");
+    Ok(())
 }
 
 async fn restore(file: &Path, target: RestoreTarget) -> anyhow::Result<Summary> {

@@ -15,7 +15,7 @@ from botocore.exceptions import ClientError, ReadTimeoutError
 from support import storage_role, streams
 from support.broker_servers import certificates
 from support.errors import refused
-from support.harness import Threads, create, hearth, invoke_ok, run_hearth, until
+from support.harness import Cluster, Threads, create, hearth, invoke_ok, run_hearth, until
 from support.postgres import PASSWORD, Database
 from support.resources import create_queue, create_table, receive
 from support.storage_role import Node, PostgresCluster
@@ -426,3 +426,57 @@ def test_a_backup_of_hearth_up_restores_into_the_database(tmp_path):
         # A restore never replaces data.
         assert run_hearth(*restore, check=False).returncode == 1
         assert client.contents() == [["before", "later"]] * 3
+
+
+def test_eventually_consistent_reads_continue_while_there_is_no_primary(cluster, both, name, pool):
+    database, user = cluster.database, create_user(cluster, allow("dynamodb:GetItem")).dynamodb
+    database.add_standby()
+    both[0].put_item("kept")
+    until(
+        lambda: database.other.sql("SELECT count(*) FROM hearth.dynamodb_items WHERE item LIKE '%kept%'") != "0",
+        "the standby has it",
+    )
+    database.primary.crash()
+    try:
+        key = {"TableName": name, "Key": {"id": {"S": "kept"}}}
+        assert_pending(consistent := pool.submit(user.get_item, **key, ConsistentRead=True))
+        assert "Item" in user.get_item(**key)
+        assert cluster.storage.get("/readyz") and not consistent.done()
+    finally:
+        database.promote()
+    assert "Item" in consistent.result()
+
+
+def test_objects_move_to_an_s3_server_while_they_are_served(tmp_path, name):
+    with Cluster(tmp_path / "server") as server, PostgresCluster(tmp_path / "cluster") as cluster:
+        s3, node = cluster.client(service="s3"), cluster.storage
+        bodies = {str(size): os.urandom(size) for size in (0, 100, 1 << 20, 30 << 20)}
+        are_intact = lambda: all(s3.get_object(Bucket=name, Key=k)["Body"].read() == v for k, v in bodies.items())
+        rows = lambda: int(cluster.database.primary.sql("SELECT count(*) FROM hearth.s3_chunks"))
+        move = lambda **options: run_hearth("storage", "move-objects", "--config", node.configure(), **options)
+        s3.create_bucket(Bucket=name)
+        for key, body in bodies.items():
+            s3.put_object(Bucket=name, Key=key, Body=body)
+        assert "name the S3 server under [objects]" in move(check=False).stderr
+
+        earlier, keys = dict(node.options), ("access_key_id", "secret_access_key")
+        objects = {"url": server.info["endpoint"], "bucket": "contents", **{key: server.info[key] for key in keys}}
+        node.options |= {f"objects.{option}": value for option, value in objects.items()}
+        node.stop()
+        node.start()
+        assert "the S3 server:" in move(check=False).stderr and are_intact()
+        server.client(service="s3").create_bucket(Bucket="contents")
+
+        # Neither the command nor the node lasts until the end.
+        before = rows()
+        with pytest.raises(subprocess.TimeoutExpired):
+            move(timeout=3)
+        until(lambda: rows() < before, "the move begins")
+        node.stop(signal.SIGKILL)
+        node.start()
+        assert rows() and until(are_intact, "the node serves")
+        assert "are on the S3 server" in move().stdout and are_intact() and not rows()
+
+        node.stop()
+        node.options = earlier
+        assert "are in the bucket contents of an S3 server" in node.refusal()

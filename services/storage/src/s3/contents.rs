@@ -40,17 +40,24 @@ const DIRECTORY_PIECE_BYTES: u64 = 256 << 10;
 const DIRECTORY_INLINE_BYTES: u64 = 32 << 10;
 /// The threads that read, write or encrypt files at a time. A gateway needs the others.
 const THREADS: usize = 64;
-/// The chunks that one server writes at a time. In the database they delay all other commits.
+/// The large inline files or the chunks that one server writes at a time.
 const DATABASE_WRITES: usize = 4;
 const SERVER_WRITES: usize = 32;
 /// An inline file up to this size is written without waiting for other chunks.
 const SMALL_BYTES: usize = 128 << 10;
-/// The chunks that one transaction deletes.
-const DELETED_CHUNKS: u64 = 32;
+/// The bytes after which a file in a directory is synced. The commits of a database on the same file
+/// system would otherwise wait for all of it.
+const SYNC_EVERY_BYTES: u64 = 1 << 20;
+/// The longest pause after a chunk. One that took longer has waited for a failover.
+const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// The time in which an S3 server must pass a check. `hearth doctor` waits twice as long.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The place of the contents of objects. It cannot be changed later, except by a restore.
+/// The description of [`ContentOptions::Database`], as the store remembers it.
+pub(super) const DATABASE: &str = "the database";
+
+/// The place of the contents of objects. They can move from the database to an S3 server
+/// (`relocation`). Any other change needs a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ContentOptions {
     /// A directory that only this server uses.
@@ -73,7 +80,9 @@ pub(super) enum Place {
 pub(crate) struct Contents {
     pub(super) place: Place,
     /// The place as the store remembers it.
-    description: Arc<str>,
+    pub(super) description: Arc<str>,
+    /// Whether the place is an S3 server, but new chunks must still go to the database.
+    pub(super) awaits_move: Arc<AtomicBool>,
     pub(super) store: Store,
     pub(super) node_env: NodeEnv,
     pub(super) local: Arc<LocalFiles>,
@@ -83,6 +92,8 @@ pub(crate) struct Contents {
     /// The largest plaintext of a new inline file. `None` if the place has no such files.
     pub(super) inline_max_bytes: Option<u64>,
     writes: Slots,
+    /// The turn for writing or deleting a chunk in the database.
+    paced: Slots,
     threads: Slots,
     prefix: Arc<OnceCell<String>>,
 }
@@ -178,9 +189,7 @@ impl Contents {
                 fs::create_dir_all(&dir).map_err(StartError::Directory)?;
                 (Place::Directory(dir), "a directory".to_owned(), 1)
             }
-            ContentOptions::Database => {
-                (Place::Database, "the database".to_owned(), DATABASE_WRITES)
-            }
+            ContentOptions::Database => (Place::Database, DATABASE.to_owned(), DATABASE_WRITES),
             ContentOptions::Server(server) => {
                 let client = server.client().map_err(|error| {
                     StartError::Database(format!("the S3 server for objects: {error}"))
@@ -197,11 +206,13 @@ impl Contents {
             },
             place,
             description: description.into(),
+            awaits_move: Arc::default(),
             store,
             node_env: node_env.clone(),
             local: Arc::default(),
             opening: Arc::default(),
             writes: Slots::new(writes),
+            paced: Slots::new(1),
             threads: Slots::new(THREADS),
             prefix: Arc::default(),
         })
@@ -215,11 +226,17 @@ impl Contents {
             return Ok(prefix.clone());
         }
         let (wanted, new) = (self.description.to_string(), self.node_env.random.uuid());
+        let is_server = matches!(self.place, Place::Server(_));
+        let awaits_move = Arc::clone(&self.awaits_move);
         let check = move |tx: &Transaction<'_>| {
             tx.lock([Lock::exclusive("s3:place")]);
             let sql = "SELECT place, prefix FROM s3_place WHERE id = 0";
             match tx.first::<(String, String)>(sql, params![])? {
                 Some((place, prefix)) if place == wanted => Ok(prefix),
+                Some((place, prefix)) if place == DATABASE && is_server => {
+                    awaits_move.store(true, Ordering::Relaxed);
+                    Ok(prefix)
+                }
                 Some((place, _)) => Err(StoreError::Unusable(format!(
                     "the contents of its objects are in {place}, but this server is configured \
                      for {wanted}. Correct the options, or restore a backup into an empty database"
@@ -237,7 +254,7 @@ impl Contents {
     }
 
     /// Returns the prefix of a file's chunks on an S3 server.
-    async fn object_path(&self, name: &str) -> Result<ObjectPath, StoreError> {
+    pub(super) async fn object_path(&self, name: &str) -> Result<ObjectPath, StoreError> {
         let prefix = self.check_place().await?;
         Ok(ObjectPath::from(format!("{prefix}/{name}")))
     }
@@ -323,6 +340,17 @@ impl Contents {
         }
     }
 
+    /// Writes or deletes a chunk in the database. All commits wait for its megabyte in the log, so a
+    /// server handles one at a time, and then pauses for as long as that took.
+    pub(super) async fn paced<T>(&self, owner: &str, work: impl Future<Output = T>) -> T {
+        let (_turn, clock) = (self.paced.acquire(owner).await, &self.node_env.clock);
+        let started_us = clock.monotonic_us();
+        let result = work.await;
+        let elapsed = Duration::from_micros(clock.monotonic_us() - started_us);
+        tokio::time::sleep(elapsed.min(PAUSE_MAX)).await;
+        result
+    }
+
     /// Writes a chunk to a shared place.
     pub(super) async fn write_chunk(
         &self,
@@ -331,15 +359,19 @@ impl Contents {
         number: u64,
         data: Bytes,
     ) -> Result<(), RequestError> {
-        let _turn = self.writes.acquire(owner).await;
-        if let Place::Server(server) = &self.place {
+        if let Place::Server(server) = &self.place
+            && !self.awaits_move.load(Ordering::Relaxed)
+        {
+            let _turn = self.writes.acquire(owner).await;
             let path = self.object_path(name).await?.join(number.to_string());
             server.put(&path, data.into()).await?;
             return Ok(());
         }
         let name = name.to_owned();
         let insert = move |tx: &Transaction<'_>| insert_chunk(tx, &name, number, &data);
-        Ok(self.write_idempotent(owner, insert).await?)
+        Ok(self
+            .paced(owner, self.write_idempotent(owner, insert))
+            .await?)
     }
 
     /// Opens a file that the snapshot references. `size` is that of its plaintext.
@@ -371,13 +403,38 @@ impl Contents {
         let number = range.start / STORED_CHUNK_BYTES;
         let offset = number * STORED_CHUNK_BYTES;
         let range = range.start - offset..range.end - offset;
-        if let Place::Server(server) = &self.place {
-            let path = self.object_path(name).await?.join(number.to_string());
-            return Ok(server.get_range(&path, range).await?.into());
+        let (file, part) = (name.to_owned(), range.clone());
+        let read = move |tx: &Transaction<'_>| read_chunk(tx, &file, number, &part);
+        let Place::Server(server) = &self.place else {
+            return self.store.read(owner, read).await;
+        };
+
+        let path = self.object_path(name).await?.join(number.to_string());
+        if !self.awaits_move.load(Ordering::Relaxed) {
+            match server.get_range(&path, range.clone()).await {
+                Err(object_store::Error::NotFound { .. }) => {}
+                found => return Ok(found?.into()),
+            }
         }
-        let name = name.to_owned();
-        let read = move |tx: &Transaction<'_>| read_chunk(tx, &name, number, &range);
-        self.store.read(owner, read).await
+        // A chunk that moves is on the server before it leaves the database.
+        match self.store.read(owner, read).await {
+            Err(RequestError::File(_)) => Ok(server.get_range(&path, range).await?.into()),
+            found => found,
+        }
+    }
+
+    /// Deletes the chunks of a file that are in the database.
+    async fn delete_rows(&self, name: String) -> Result<(), StoreError> {
+        let delete = move |tx: &Transaction<'_>| {
+            tx.lock([Lock::exclusive(format!("s3:file/{name}"))]);
+            let sql = "DELETE FROM s3_chunks WHERE file = $1
+                AND number = (SELECT min(number) FROM s3_chunks WHERE file = $1)
+                RETURNING number";
+            tx.modify::<(i64,)>(sql, params![name])
+        };
+        let step = || self.paced(BACKGROUND, self.store.write(BACKGROUND, delete.clone()));
+        while !step().await?.is_empty() {}
+        Ok(())
     }
 
     /// Deletes a file, or the chunks of it that exist.
@@ -394,23 +451,13 @@ impl Contents {
                 };
                 self.on_thread(BACKGROUND, remove).await
             }
-            Place::Database => {
-                let delete = move |tx: &Transaction<'_>| {
-                    tx.lock([Lock::exclusive(format!("s3:file/{name}"))]);
-                    let sql = "DELETE FROM s3_chunks WHERE file = $1
-                        AND number < (SELECT min(number) FROM s3_chunks WHERE file = $1) + $2
-                        RETURNING number";
-                    tx.modify::<(i64,)>(sql, params![name, DELETED_CHUNKS])
-                };
-                while !self
-                    .store
-                    .write(BACKGROUND, delete.clone())
-                    .await?
-                    .is_empty()
-                {}
-                Ok(())
-            }
+            Place::Database => Ok(self.delete_rows(name).await?),
             Place::Server(server) => {
+                let (file, sql) = (name.clone(), "SELECT number FROM s3_chunks WHERE file = $1");
+                let find = move |tx: &Transaction<'_>| tx.first::<(i64,)>(sql, params![file]);
+                if self.store.read(BACKGROUND, find).await?.is_some() {
+                    self.delete_rows(name.clone()).await?;
+                }
                 let prefix = self.object_path(&name).await?;
                 let chunks = server
                     .list(Some(&prefix))
@@ -460,9 +507,13 @@ impl Draft {
                     Some(file) => file,
                     none => none.insert(File::create_new(&target.path)?),
                 };
+                let start = offset;
                 for piece in pieces {
                     file.write_all_at(&piece, offset)?;
                     offset += piece.len() as u64;
+                }
+                if !is_last && start / SYNC_EVERY_BYTES != offset / SYNC_EVERY_BYTES {
+                    file.sync_data()?;
                 }
                 if is_last {
                     file.sync_all()?;

@@ -258,7 +258,7 @@ impl Contents {
         }
     }
 
-    /// Postpones and collects files, forever.
+    /// Postpones, collects and moves files, forever.
     pub(super) async fn maintain(&self) {
         let postponing = async {
             loop {
@@ -276,7 +276,15 @@ impl Contents {
                 }
             }
         };
-        tokio::join!(postponing, collecting);
+        let moving = async {
+            loop {
+                tokio::time::sleep(ROUND_PAUSE).await;
+                if let Err(error) = Box::pin(self.relocate()).await {
+                    warn!(?error, "the files of S3 cannot move to the S3 server");
+                }
+            }
+        };
+        tokio::join!(postponing, collecting, moving);
     }
 
     /// Deletes the files that a crash has left in a directory. Call it before the first request.

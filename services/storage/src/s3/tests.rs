@@ -43,6 +43,7 @@ on_both_engines!(
     two_servers_share_the_database,
     two_servers_share_an_object_server,
     an_object_server_that_is_down_is_a_problem,
+    objects_stay_readable_while_they_move_to_a_server,
 );
 
 fn contents(options: ContentOptions, store: Store) -> Contents {
@@ -575,6 +576,56 @@ async fn an_object_server_that_is_down_is_a_problem(database: &TestDatabase) {
     assert!(contents.server_problem().await.is_some());
     contents.place = Place::Server(Arc::new(InMemory::new()));
     assert_eq!(contents.server_problem().await, None);
+}
+
+async fn objects_stay_readable_while_they_move_to_a_server(database: &TestDatabase) {
+    let store = database.open(&NodeEnv::system()).await;
+    let place = Place::Server(Arc::new(InMemory::new()));
+    let with_server = async || {
+        let mut contents = contents(ContentOptions::Database, database.second(&store).await);
+        (contents.place, contents.inline_max_bytes) = (place.clone(), None);
+        contents.description = "a server".into();
+        Arc::new(try_open(contents).await.unwrap())
+    };
+    let earlier = &start_shared(store.clone(), Place::Database).await;
+    let (one, other) = (&with_server().await, &with_server().await);
+    let sizes = [0, 10, 2 * MIB + 1];
+    let check = async |reader| {
+        for (writer, size) in (0..2).flat_map(|writer| sizes.map(|size| (writer, size))) {
+            let found = read(reader, &format!("{writer}-{size}")).await;
+            assert!(found == pattern(size).as_bytes(), "{writer}-{size}");
+        }
+    };
+    create_bucket(earlier).await;
+    for (number, writer) in [earlier, one].into_iter().enumerate() {
+        for size in sizes {
+            let key = format!("{number}-{size}");
+            put(writer, &key, &pattern(size)).await.unwrap();
+        }
+    }
+    put(earlier, "deleted", &pattern(2 * MIB)).await.unwrap();
+    delete(one, "deleted", None).await;
+    one.files.contents.relocate().await.unwrap();
+    assert_eq!(chunks_after(one, 0).await, 0, "the move has not started");
+    Box::pin(check(earlier)).await;
+    let before = export(&earlier.files.contents).await;
+
+    // `other` does not notice the move.
+    one.files.contents.start_move().await.unwrap();
+    let moving = one.files.contents.relocate();
+    let (moved, (), ()) = tokio::join!(moving, Box::pin(check(one)), Box::pin(check(other)));
+    moved.unwrap();
+    assert_eq!(chunks_after(one, 1).await, 10);
+    assert_eq!(number(one, "SELECT count(*) FROM s3_chunks").await, 0);
+    Box::pin(check(other)).await;
+    assert!(export(&other.files.contents).await == before);
+
+    put(other, "late", "in the database").await.unwrap();
+    assert_eq!(read(one, "late").await, b"in the database");
+    one.files.contents.relocate().await.unwrap();
+    assert_eq!(chunks_after(one, 1).await, 11);
+    let stale = try_open(contents(ContentOptions::Database, store.clone())).await;
+    assert!(stale.is_err_and(|error| error.to_string().contains("are in a server")));
 }
 
 async fn start_shared(store: Store, place: Place) -> Arc<BucketStore> {
