@@ -20,7 +20,7 @@ from test_install import Site, join_command
 
 FLOATING = 100
 ADDRESS = f"10.0.0.{FLOATING}"
-MOVE_SECONDS, PAUSE_SECONDS = 5, 35
+MOVE_SECONDS, PAUSE_SECONDS = 5, 23
 KEYS = "abc"
 # Appends the numbers that it gets to a list for each source and key.
 TRIGGER = """

@@ -10,7 +10,7 @@ import pytest
 from chart import run, until
 from writes import Writes
 
-PAUSE_MAX = 35
+PAUSE_MAX = 23
 
 
 def test_the_role_of_hearth_is_no_superuser_and_uses_tls(release):

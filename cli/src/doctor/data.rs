@@ -71,6 +71,15 @@ async fn find_status(
         Ok(status) => return Some(status),
         Err(error) => error,
     };
+    if error.to_string().contains(hearth_storage::FAILOVER) {
+        let text = format!(
+            "{}, so writes and most reads are held",
+            hearth_storage::FAILOVER
+        );
+        let fix = "wait: this takes less than 30 s. Then run `hearth doctor` again";
+        report.warn("storage", text, fix);
+        return None;
+    }
     let fix = report.advice(Problem::StorageDown);
     let port = address.rsplit(':').next().unwrap_or(address);
     let mut others = Vec::new();

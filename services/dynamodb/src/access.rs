@@ -68,6 +68,21 @@ impl DataRequest {
         !matches!(self, Self::Items(request) if !request.is_read())
     }
 
+    /// Whether the request is a read that may miss recent writes.
+    pub fn is_eventually_consistent(&self) -> bool {
+        match self {
+            Self::Search(search) => !search.is_consistent,
+            Self::Items(request) => {
+                !matches!(
+                    request.kind,
+                    RequestKind::Transaction | RequestKind::StatementTransaction
+                ) && request
+                    .actions()
+                    .all(|one| one.is_read() && !one.is_consistent)
+            }
+        }
+    }
+
     /// Returns the value of `dynamodb:ReturnConsumedCapacity`.
     pub fn capacity_detail(&self) -> &'static str {
         let detail = match self {

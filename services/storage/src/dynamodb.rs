@@ -146,18 +146,20 @@ impl Request {
 }
 
 /// An operation with its decoded input. It runs again if the connection to the database is lost.
-type Handler = Box<dyn Fn(&Request, &Transaction<'_>) -> Result<String> + Send>;
+type Handler = Box<dyn Fn(&Request, &Transaction<'_>) -> Result<String> + Send + Sync>;
 
 /// An operation's use of the store.
 enum Operation {
     Read(Handler),
+    /// A read that is eventually consistent on AWS.
+    EventualRead(Handler),
     Write(Handler),
     /// A write after which there may be background work.
     Change(Handler),
     GetRecords(streams::GetRecordsInput),
 }
 
-fn handler<I: Send + 'static>(
+fn handler<I: Send + Sync + 'static>(
     input: I,
     run: fn(&Request, &Transaction<'_>, &I) -> Result<String>,
 ) -> Handler {
@@ -191,13 +193,16 @@ impl Operation {
                 decode_members(members)?,
                 tables::kinesis_destinations,
             )),
-            "DescribeTable" => Self::Read(handler(decode_members(members)?, tables::describe)),
+            // A gateway needs this and the tags to authorize a read.
+            "DescribeTable" => {
+                Self::EventualRead(handler(decode_members(members)?, tables::describe))
+            }
             "DescribeTimeToLive" => {
                 Self::Read(handler(decode_members(members)?, tables::time_to_live))
             }
             "ListTables" => Self::Read(handler(decode_members(members)?, tables::list)),
             "ListTagsOfResource" => {
-                Self::Read(handler(decode_members(members)?, tables::list_tags))
+                Self::EventualRead(handler(decode_members(members)?, tables::list_tags))
             }
             "DescribeStream" => Self::Read(handler(decode_unmodeled(members)?, streams::describe)),
             "GetShardIterator" => {
@@ -218,14 +223,14 @@ impl Operation {
 
     /// `body` is the text from which `request` was decoded.
     fn on_items(request: DataRequest, body: &[u8]) -> Result<Self> {
-        let input = match request {
-            DataRequest::Search(search) => return Ok(Self::Read(handler(*search, pages::read))),
-            DataRequest::Items(input) => input,
+        let access = match (request.is_read(), request.is_eventually_consistent()) {
+            (false, _) => Self::Write,
+            (true, false) => Self::Read,
+            (true, true) => Self::EventualRead,
         };
-        let access = if input.is_read() {
-            Self::Read
-        } else {
-            Self::Write
+        let input = match request {
+            DataRequest::Search(search) => return Ok(access(handler(*search, pages::read))),
+            DataRequest::Items(input) => input,
         };
         let token = idempotency::Token::new(&input, body)?;
         Ok(access(Box::new(move |request, tx| {
@@ -321,6 +326,11 @@ impl Tables {
         let (store, account) = (&self.store, &request.owner.account().to_owned());
         match operation {
             Operation::Read(run) => store.read(account, move |tx| run(&request, tx)).await,
+            Operation::EventualRead(run) => {
+                store
+                    .read_eventually(account, move |tx| run(&request, tx))
+                    .await
+            }
             Operation::Write(run) => store.write(account, move |tx| run(&request, tx)).await,
             Operation::Change(run) => {
                 let response = store.write(account, move |tx| run(&request, tx)).await?;

@@ -70,7 +70,7 @@ pub(crate) fn store_failure(error: &StoreError) -> JsonResponse {
             (StatusCode::INTERNAL_SERVER_ERROR, "InternalServerError")
         }
     };
-    let body = serde_json::json!({ "__type": code, "message": error.to_string() });
+    let body = serde_json::json!({ "__type": code, "message": error.public_message() });
     (status, body.to_string())
 }
 

@@ -30,6 +30,7 @@ use hearth_node::listen::ListenError;
 
 pub use self::dynamodb::TableOwner;
 pub use self::json::ParsedInput;
+pub use self::router::FAILOVER;
 pub use self::s3::{
     COPY_SOURCE, ContentMove, ContentOptions, ObjectServerOptions, QueryParameters, Requester,
     RequesterIdentity, ResourceLevel, S3Call, S3Operation, canonical_user_id, validate_cors,

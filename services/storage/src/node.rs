@@ -161,14 +161,16 @@ pub async fn start(
     })
 }
 
-/// Keeps the node unready while its database cannot be used.
+/// Keeps the node unready while its database cannot be used. During a failover it stays ready,
+/// because it serves some reads and holds the other requests.
 async fn report_readiness(store: Store, health: Health, token: CancellationToken) {
     let mut problem = store.problem();
     while let Some(Ok(())) = token.run_until_cancelled(problem.changed()).await {
-        let reason = problem
-            .borrow_and_update()
-            .as_ref()
-            .map(ToString::to_string);
+        let current = problem.borrow_and_update().clone();
+        let reason = match current {
+            Some(error) if !store.is_failing_over(&error).await => Some(error.to_string()),
+            _ => None,
+        };
         health.set_ready(
             "storage",
             reason.is_none(),

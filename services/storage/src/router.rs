@@ -20,6 +20,8 @@ const API: &str = "x-hearth-storage";
 pub(crate) const SCOPE: &str = "x-hearth-scope";
 /// The response header with the reason why a request did not reach its API.
 const REJECTION: &str = "x-hearth-rejection";
+/// The reason why a node does not report its copies during a failover.
+pub const FAILOVER: &str = "PostgreSQL is electing a new primary";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Api {
@@ -152,7 +154,15 @@ impl Router {
             Api::Ping => Ok(Response::default()),
             Api::Backup => self.storage.backups().respond().await,
             Api::Copies => {
-                let copies = store.copies().await.map_err(internal)?;
+                let copies = match store.copies().await {
+                    Err(error) if store.is_failing_over(&error).await => {
+                        return Err(Rejection(
+                            StatusCode::SERVICE_UNAVAILABLE,
+                            FAILOVER.to_owned(),
+                        ));
+                    }
+                    copies => copies.map_err(internal)?,
+                };
                 let problem = self.storage.object_server_problem().await;
                 let status = json!({"database": copies, "object_server_problem": problem});
                 let json = status.to_string().into();

@@ -17,6 +17,7 @@ from support.broker_servers import certificates
 from support.errors import refused
 from support.harness import Cluster, Threads, create, hearth, invoke_ok, run_hearth, until
 from support.postgres import PASSWORD, Database
+from support.principals import allow, create_user
 from support.resources import create_queue, create_table, receive
 from support.storage_role import Node, PostgresCluster
 
@@ -300,7 +301,7 @@ def test_an_unusable_database_gives_a_clear_error_and_loses_nothing(cluster, bot
         database.disconnect()
         assert_explains(cluster.storage, reason)
         for call in (client.objects, client.items, client.records, lambda: client.put_item("rejected")):
-            assert refused(call).status in (500, 503)
+            assert (error := refused(call)).status in (500, 503) and "127.0.0.1" not in error.message
         # A new node has only the cluster to tell it which data to expect.
         cluster.second.stop(signal.SIGKILL)
         cluster.second.spawn(data_dir=str(cluster.data_dir / client.name))

@@ -153,7 +153,10 @@ impl From<RequestError> for S3Error {
                     | RequestError::ObjectServer(_) => S3ErrorCode::ServiceUnavailable,
                     _ => S3ErrorCode::InternalError,
                 };
-                Self::with_message(code, other.to_string())
+                match other {
+                    RequestError::Store(error) => Self::with_message(code, error.public_message()),
+                    other => Self::with_message(code, other.to_string()),
+                }
             }
         }
     }

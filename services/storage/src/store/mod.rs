@@ -3,12 +3,14 @@
 //! - `transaction` is what the services use, and `value` has its parameters and rows.
 //! - `schema` describes the tables. `sqlite` and `postgres` are the engines.
 //! - `batch` lets SQLite's writes share a commit, and `lookups` its small reads a thread.
+//! - `eventual` lets some reads continue on a standby during a failover.
 //! - `usage` counts items and bytes, and `changes` wakes the readers of streams.
 //! - `restore` prepares a store for a backup's rows, and keeps it from being served until the end.
 
 mod batch;
 mod changes;
 mod copies;
+mod eventual;
 mod lookups;
 mod postgres;
 pub(crate) mod restore;
@@ -70,6 +72,23 @@ pub enum StoreError {
     Internal(String),
 }
 
+impl StoreError {
+    /// Returns the message for a client. The details have the addresses of the database's servers.
+    pub(crate) fn public_message(&self) -> &'static str {
+        match self {
+            Self::Unavailable(_) => "The storage's database is unavailable. Try again.",
+            Self::Unusable(_) => {
+                "The storage's database cannot be used. Ask the operator to run `hearth doctor`."
+            }
+            Self::UnknownOutcome(_) => {
+                "The storage's database did not confirm the write, which may have been applied."
+            }
+            Self::Full => "The disk of the storage's database is full; nothing was written.",
+            Self::Internal(_) => "The storage's database failed. Its log has the cause.",
+        }
+    }
+}
+
 impl From<serde_json::Error> for StoreError {
     fn from(error: serde_json::Error) -> Self {
         Self::Internal(format!("a stored document is invalid: {error}"))
@@ -116,7 +135,7 @@ impl StoreIdentity {
 
 enum Engine {
     Sqlite(Sqlite),
-    Postgres(Postgres),
+    Postgres(Box<Postgres>),
 }
 
 /// An open database. Clones share it.
@@ -139,6 +158,7 @@ struct Inner {
     /// wait behind commits.
     readers: Slots,
     writers: Slots,
+    standby_readers: Slots,
     /// The writes that have their turn, if the engine is SQLite.
     writes: WriteQueue,
     lookups: LookupQueue,
@@ -207,7 +227,7 @@ impl Store {
             readers: options.connections - writers,
             writers,
         };
-        let engine = Engine::Postgres(postgres);
+        let engine = Engine::Postgres(Box::new(postgres));
         let store = Self::new(engine, id, identity.scope, connections, space, node_env);
         store.refresh_usage().await?;
         Ok(store)
@@ -227,6 +247,7 @@ impl Store {
             scope,
             readers: Slots::new(connections.readers),
             writers: Slots::new(connections.writers),
+            standby_readers: Slots::new(connections.readers),
             writes: WriteQueue::default(),
             lookups: LookupQueue::default(),
             space,
@@ -444,10 +465,16 @@ impl Store {
                 if let Engine::Postgres(postgres) = &store.0.engine {
                     postgres.check_identity(tx)?;
                     postgres.read_disks(tx)?;
+                    postgres.record_position(tx)?;
                 }
                 usage::by_owner(tx)
             };
-            store.attempt(Access::Monitor, read).0
+            // A read makes the primary confirm a commit, after which it serves all reads again.
+            let access = match &store.0.engine {
+                Engine::Postgres(postgres) if postgres.prefers_standby() => Access::Read,
+                _ => Access::Monitor,
+            };
+            store.attempt(access, read).0
         });
         let stored = read.await.map_err(internal)??;
         if let Engine::Postgres(postgres) = &self.0.engine {

@@ -4,6 +4,7 @@ use self::Type::{Integer, Text};
 use super::usage;
 
 /// The version of the tables and of the documents in them. A server uses only its own version.
+/// A new table needs no new version: each engine creates the tables that a store lacks.
 pub(crate) const VERSION: i64 = 1;
 
 /// The type of a column. All columns outside the primary key can be null.

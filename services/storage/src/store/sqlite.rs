@@ -106,16 +106,18 @@ impl Sqlite {
         writer.pragma_update(None, "temp_store", "MEMORY")?;
         let found = read_identity(&writer)?;
         identity.check(found.as_ref())?;
-        if found.is_none() {
-            let tx = writer.transaction()?;
-            for table in schema::all_tables() {
+        let tx = writer.transaction()?;
+        for table in schema::all_tables() {
+            if !tx.table_exists(None, table.name)? {
                 tx.execute_batch(&table.definition(type_name, "STRICT"))?;
             }
+        }
+        if found.is_none() {
             let (id, first_id) = (node_env.random.uuid(), node_env.clock.unix_us());
             let row = (id, schema::VERSION, &identity.scope, first_id);
             tx.execute("INSERT INTO store VALUES (?, ?, ?, ?, 0)", row)?;
-            tx.commit()?;
         }
+        tx.commit()?;
         let (id, last_id) = writer.query_row("SELECT id, last_id FROM store", [], |row| {
             Ok((row.get(0)?, Arc::new(AtomicI64::new(row.get(1)?))))
         })?;

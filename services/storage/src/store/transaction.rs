@@ -25,6 +25,8 @@ pub(super) enum Access {
     Export,
     /// Reading that may miss the latest writes.
     Monitor,
+    /// The same on a standby.
+    Standby,
 }
 
 /// A transaction of an engine. Dropping it rolls it back.

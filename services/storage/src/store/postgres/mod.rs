@@ -8,7 +8,9 @@
 mod connection;
 mod disks;
 mod options;
+pub(super) mod standby;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -23,6 +25,8 @@ use tracing::{debug, info, warn};
 
 use self::connection::{Command, Connection, classify};
 pub use self::options::PostgresOptions;
+use self::options::Servers;
+use self::standby::Standbys;
 use super::changes::Changes;
 use super::schema::{self, Type};
 use super::transaction::{Access, Session};
@@ -30,11 +34,14 @@ use super::{BoxSession, FromRow, HOLD_MS, Lock, StoreError, StoreIdentity, Value
 use super::{Store, Transaction, internal, params};
 use crate::space::Space;
 
-const LEASE_MS: u64 = 2_000;
+/// Each failover takes this much longer. Without writes, reads cause a commit at this interval.
+const LEASE_MS: u64 = 500;
 /// The time in which a server must accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time after which the other servers are asked besides the last primary.
 const HEAD_START: Duration = Duration::from_millis(250);
+/// The pause before a server that is not the primary is asked again, while others have not responded.
+const ASK_AGAIN: Duration = Duration::from_millis(150);
 /// The time for which a failed search for the primary is not repeated.
 const SEARCH_PAUSE_MS: u64 = 250;
 /// The least time between two notifications of other servers.
@@ -59,6 +66,7 @@ const SETTINGS: &str = "
 const TABLE_OPTIONS: &str = "WITH (autovacuum_vacuum_scale_factor = 0.05,
     autovacuum_vacuum_cost_delay = 0, toast.autovacuum_vacuum_scale_factor = 0.05,
     toast.autovacuum_vacuum_cost_delay = 0)";
+const SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
 /// A transaction that changes no row but must be replicated.
 const CONFIRM: &str = "SELECT pg_logical_emit_message(true, 'hearth', '') IS NULL";
 
@@ -77,6 +85,7 @@ pub(super) struct Postgres {
     timeline: AtomicI64,
     /// The timeline that has a lease, and the lease's end.
     lease: Mutex<(i64, u64)>,
+    standbys: Standbys,
     size: Arc<DatabaseSize>,
     runtime: Handle,
     node_env: NodeEnv,
@@ -98,6 +107,41 @@ fn type_name(kind: Type) -> &'static str {
         Type::Text => "TEXT COLLATE \"C\"",
         Type::Bytes | Type::Ciphertext => "BYTEA",
     }
+}
+
+fn table_definition(table: &schema::Table) -> String {
+    let mut sql = table.definition(type_name, TABLE_OPTIONS);
+    for (column, _) in table.all_columns().filter(|one| one.1 == Type::Ciphertext) {
+        sql += &format!(
+            "ALTER TABLE {} ALTER {column} SET STORAGE EXTERNAL;",
+            table.name
+        );
+    }
+    sql
+}
+
+/// Returns the statements that create the tables which an earlier build did not have.
+async fn missing_tables(connection: &mut Connection) -> Result<String, StoreError> {
+    let sql = "SELECT CAST(tablename AS TEXT) FROM pg_tables WHERE schemaname = 'hearth'";
+    let names = connection
+        .run(&[(sql.to_owned(), params![])], false)
+        .await?;
+    let missing = schema::all_tables().filter(|table| !names.contains(&params![table.name]));
+    Ok(missing.map(table_definition).collect())
+}
+
+async fn add_missing_tables(connection: &mut Connection) -> Result<(), StoreError> {
+    if missing_tables(connection).await?.is_empty() {
+        return Ok(());
+    }
+    let lock = Lock::exclusive("schema").key;
+    batch(
+        connection,
+        &format!("BEGIN; SELECT pg_advisory_xact_lock({lock})"),
+    )
+    .await?;
+    let statements = missing_tables(connection).await?;
+    batch(connection, &format!("{statements} COMMIT")).await
 }
 
 async fn first<R: FromRow>(
@@ -198,6 +242,7 @@ impl Postgres {
             down_since: AtomicU64::new(0),
             timeline: AtomicI64::new(0),
             lease: Mutex::default(),
+            standbys: Standbys::default(),
             size: Arc::default(),
             runtime: Handle::current(),
             node_env: node_env.clone(),
@@ -211,6 +256,7 @@ impl Postgres {
             }
         };
         let (id, ..) = read_identity(&mut connection).await?.unwrap_or_default();
+        add_missing_tables(&mut connection).await?;
         postgres.identity.id = Some(id.clone());
         postgres.idle.lock().push(connection);
         Ok((postgres, id))
@@ -254,31 +300,43 @@ impl Postgres {
         found
     }
 
-    /// Asks all servers at about the same time, so that a lost one delays little.
-    async fn find_primary(&self) -> Result<Connection, StoreError> {
+    async fn servers(&self) -> Result<Servers, StoreError> {
         let options = self.options.clone();
         let servers = blocking::run(move || options.resolve()).await;
-        let servers = servers.map_err(internal)?.map_err(StoreError::Unusable)?;
-        let last = self.primary.lock().clone();
-        let attempts = servers.all.iter().map(|(name, config)| {
-            let waits = !last.is_empty() && last != *name;
+        servers.map_err(internal)?.map_err(StoreError::Unusable)
+    }
+
+    /// Asks all servers at about the same time, until each has responded or timed out once. The
+    /// others are asked again meanwhile, so that a lost one does not hide a promotion.
+    async fn find_primary(&self) -> Result<Connection, StoreError> {
+        let (servers, last) = (self.servers().await?, self.primary.lock().clone());
+        let ask = async |number: usize, delay: Duration| {
+            let (name, config) = &servers.all[number];
             let attempt = async {
                 let mut connection = Connection::open(name, config, servers.tls.clone()).await?;
                 check_primary(&mut connection).await.map(|()| connection)
             };
-            async move {
-                if waits {
-                    tokio::time::sleep(HEAD_START).await;
-                }
-                let late = |_| Err(StoreError::Unavailable("it does not respond".to_owned()));
-                let result = tokio::time::timeout(CONNECT_TIMEOUT, attempt).await;
-                result
-                    .unwrap_or_else(late)
-                    .map_err(|error| (name.clone(), error))
-            }
+            tokio::time::sleep(delay).await;
+            let late = |_| Err(StoreError::Unavailable("it does not respond".to_owned()));
+            (
+                number,
+                tokio::time::timeout(CONNECT_TIMEOUT, attempt)
+                    .await
+                    .unwrap_or_else(late),
+            )
+        };
+        let first_attempts = servers.all.iter().enumerate().map(|(number, (name, _))| {
+            let waits = !last.is_empty() && last != *name;
+            ask(number, if waits { HEAD_START } else { Duration::ZERO })
         });
-        let (mut attempts, mut errors) = (attempts.collect::<FuturesUnordered<_>>(), Vec::new());
-        while let Some(result) = attempts.next().await {
+
+        let (mut attempts, mut errors) = (
+            first_attempts.collect::<FuturesUnordered<_>>(),
+            BTreeMap::new(),
+        );
+        while errors.len() < servers.all.len()
+            && let Some((number, result)) = attempts.next().await
+        {
             match result {
                 Ok(mut connection) => {
                     drop(attempts);
@@ -286,11 +344,13 @@ impl Postgres {
                     self.primary.lock().clone_from(&connection.server);
                     return Ok(connection);
                 }
-                Err(error) => errors.push(error),
+                Err(error) => {
+                    errors.insert(number, (servers.all[number].0.clone(), error));
+                    attempts.push(ask(number, ASK_AGAIN));
+                }
             }
         }
-        errors.sort_by(|one, other| one.0.cmp(&other.0));
-        Err(combine(errors))
+        Err(combine(errors.into_values().collect()))
     }
 
     /// Checks the data of a primary that has just confirmed a commit, or creates the tables.
@@ -337,15 +397,7 @@ impl Postgres {
                 "CREATE SEQUENCE ids START {};",
                 self.node_env.clock.unix_us()
             );
-            for table in schema::all_tables() {
-                sql += &table.definition(type_name, TABLE_OPTIONS);
-                for (column, _) in table.all_columns().filter(|one| one.1 == Type::Ciphertext) {
-                    sql += &format!(
-                        "ALTER TABLE {} ALTER {column} SET STORAGE EXTERNAL;",
-                        table.name
-                    );
-                }
-            }
+            sql.extend(schema::all_tables().map(table_definition));
             batch(connection, &sql).await?;
             let (id, timeline) = (self.node_env.random.uuid(), connection.timeline);
             let row = params![id, schema::VERSION, self.identity.scope, timeline];
@@ -363,17 +415,19 @@ impl Postgres {
 
     /// Starts a transaction. Its `BEGIN` is sent with its first query. This function blocks.
     pub(super) fn begin(&self, access: Access) -> Result<BoxSession<'_>, StoreError> {
+        if access == Access::Standby {
+            return self.begin_on_standby();
+        }
         let idle = {
             let mut all = self.idle.lock();
             std::iter::from_fn(|| all.pop()).find(|one| self.is_current(one))
         };
         let connection = idle.map_or_else(|| self.runtime.block_on(self.connect()), Ok)?;
-        let snapshot = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
         let statements: &[&str] = match access {
             Access::Write => &["BEGIN"],
-            Access::Read | Access::Monitor => &[snapshot],
+            Access::Read | Access::Monitor | Access::Standby => &[SNAPSHOT],
             Access::Export => &[
-                snapshot,
+                SNAPSHOT,
                 "SET LOCAL idle_in_transaction_session_timeout = '10min'",
             ],
         };
@@ -523,7 +577,8 @@ impl PostgresSession<'_> {
         if matches!(
             sent,
             Err(StoreError::Unavailable(_) | StoreError::UnknownOutcome(_))
-        ) {
+        ) && self.access != Access::Standby
+        {
             // The other connections have the same server, and would each take as long to fail.
             self.engine.idle.lock().clear();
         }
@@ -534,6 +589,7 @@ impl PostgresSession<'_> {
     fn confirm(&mut self, sql: &str, commits: bool) -> Result<(), StoreError> {
         let lease = (self.connection.timeline, self.engine.now() + LEASE_MS);
         self.send(sql, Vec::new(), commits)?;
+        self.engine.standbys.record_confirmation(self.engine.now());
         let mut current = self.engine.lease.lock();
         if current.0 != lease.0 || current.1 < lease.1 {
             *current = lease;
@@ -576,6 +632,12 @@ impl Session for PostgresSession<'_> {
     fn rollback(mut self: Box<Self>) -> Result<(), StoreError> {
         self.pending.clear();
         self.connection.roll_back();
+        if self.access == Access::Standby {
+            self.engine
+                .standbys
+                .release(self.connection, self.engine.now());
+            return Ok(());
+        }
         let (timeline, end) = *self.engine.lease.lock();
         let has_lease = timeline == self.connection.timeline && self.engine.now() < end;
         if !has_lease && self.access != Access::Monitor {
