@@ -98,6 +98,7 @@ async fn delete_data(app: &App, cx: &Context) -> Result<(), CallError> {
             unless_missing(cx.call(client, operation, input).await)?;
         }
     }
+    proxy::transfers::purge(app, cx.account()).await?;
     for (bucket, owner) in BucketOwner::all(cx) {
         // Read the owner again, because another gateway may have released the name meanwhile.
         if owner == *cx.account() && BucketOwner::read(cx, &bucket).await? == Some(owner) {

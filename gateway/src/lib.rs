@@ -402,6 +402,7 @@ fn parts(options: &Options, metrics: &hearth_node::metrics::Metrics) -> NodeComp
         .with(Arc::new(JobDrain::default()))
         .with(Arc::new(compute::ComputePool::default()))
         .with(Arc::new(web::OutboundClient::new(options)))
+        .with(Arc::new(proxy::transfers::TransferSignal::default()))
         .with(Arc::new(proxy::lookup::DescriptionCache::default()));
     match hearth_ecr::ImageRegistry::new(&options.registries) {
         Some(images) => parts.with(Arc::new(images)),

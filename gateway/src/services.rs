@@ -311,6 +311,9 @@ pub(crate) fn start_background_work(app: &Arc<App>, shutdown: &Shutdown) {
         "deletion of accounts",
         crate::account_deletion::run(Arc::clone(app)).boxed(),
     );
+    let cx = platform::background_context(app, app.auth.root().clone());
+    let transfers = crate::proxy::transfers::run(Arc::clone(app) as _, cx);
+    spawn("transfers of tables", transfers.boxed());
     for (name, work) in app.services.work() {
         let cx = platform::background_context(app, app.auth.root().clone());
         spawn(name, work(cx));

@@ -223,6 +223,56 @@ def neighbors(store):
     return report.table(head, rows)
 
 
+def recovery_cost(store):
+    """Two tables take turns. One has point-in-time recovery."""
+    store.create_table("recovered", FEW)
+    setting = {"PointInTimeRecoveryEnabled": True}
+    store.db.update_continuous_backups(TableName="recovered", PointInTimeRecoverySpecification=setting)
+    hearth, rows = servers.Server("", "", "", None, [store.cluster.process.pid, *store.pids()]), []
+    for connections in (1, 32):
+        put = lambda table: store.dynamodb("PutItem", TableName=table, Item=item(random.randrange(FEW)))
+        makers = {table: functools.partial(sample, functools.partial(put, table)) for table in ("data", "recovered")}
+        rounds = measure.all_rounds(
+            "recovery", {k: (hearth, v, connections) for k, v in makers.items()}, 2, measure.ROUNDS
+        )
+        plain, recovered = (measure.medians([checked(one) for one in rounds[table]]) for table in makers)
+        rows.append([str(connections), *(f"{recovered[name] / plain[name]:.2f}" for name in ("p50", "cpu"))])
+    return report.table(["PutItem with recovery / without, connections", "p50 (goal: 1.3)", "CPU time"], rows)
+
+
+def large_objects(store):
+    """One connection writes items, while an object of 1 GiB is uploaded as the AWS CLI does it, and then deleted."""
+    s3, put, rows = store.cluster.client(service="s3"), store.operations()["PutItem"], []
+    # Another process sends the object, so that it does not hold up the measurement.
+    upload = f"head -c 1G /dev/zero | nice {sys.executable} -m awscli s3 cp - s3://data/large"
+    chunks = lambda: int(store.database.primary.sql("SELECT count(*) FROM hearth.s3_chunks")) if store.database else 0
+
+    def delete():
+        before = chunks()
+        s3.delete_object(Bucket="data", Key="large")
+        if store.database:
+            # Otherwise the chunks would wait for two minutes.
+            store.database.primary.sql("UPDATE hearth.s3_garbage SET due = 1")
+        until(lambda: chunks() <= max(0, before - 1_024), "the chunks are deleted", 600, every=1)
+
+    works = {
+        "nothing": lambda: time.sleep(10),
+        "an upload": lambda: subprocess.run(upload, shell=True, env=store.cluster.env(), check=True),
+        "a deletion": delete,
+    }
+    for what, work in works.items():
+        begun, rounds = time.monotonic(), []
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            requests, running = sample(put), pool.submit(work)
+            while not (running.done() and rounds):
+                rounds.append(store.closed(requests, seconds=2)["p99"] / 1e3 or 2e3)
+            running.result()
+        p99 = statistics.median(rounds)
+        ratio = p99 / float(rows[0][2]) if rows else 1
+        rows.append([what, f"{time.monotonic() - begun:.0f}", f"{p99:.2f}", f"{max(rounds):.2f}", f"{ratio:.2f}"])
+    return report.table(["PutItem during", "seconds", "p99, ms", "p99 of the worst 2 s, ms", "ratio (goal: 3)"], rows)
+
+
 def plain_rate(store, connections, seconds):
     """The rate at which the store's engine replaces an equal row. SQLite has one writer in any case."""
     upsert = UPSERT.replace("%s", json.dumps(item(0)).replace(":", "="))
@@ -300,7 +350,7 @@ def idle(store, seconds=10):
 if __name__ == "__main__":
     with servers.Servers() as started:
         small = Store(started, FEW, FEW)
-        for measured in (idle, write_rates):
+        for measured in (idle, write_rates, recovery_cost, large_objects):
             print(measured(small), end="\n\n", flush=True)
         print(cpu_costs(Store(started, FEW, 0), started.proxy()), end="\n\n", flush=True)
         large = Store(started, ITEMS, OBJECTS)

@@ -1,9 +1,11 @@
 """Clients that contend for a few items and objects with conditional writes, for the check of linearizability."""
 
 import hashlib
+import itertools
 import json
 import random
 import re
+import threading
 import time
 
 import aws
@@ -111,3 +113,28 @@ class Objects(Registers):
             answer = s3(endpoint, "PUT", path, value.encode(), {"If-Match": version})
             meanings = {"PreconditionFailed": "mismatch", "NoSuchKey": "mismatch"}
         return outcome(answer, meanings), value, answer.headers.get("etag")
+
+
+class EventualReads:
+    """Reads without `ConsistentRead` at each gateway, which a standby can serve."""
+
+    def __init__(self, endpoints):
+        self.endpoints, self.successes, self.threads = endpoints, [], []
+
+    def start(self, stop):
+        def read(endpoint):
+            while not stop.wait(0.1):
+                if dynamodb(endpoint, "GetItem", TableName=NAME, Key={"id": {"S": "any"}}).status == 200:
+                    self.successes.append(time.monotonic())
+
+        self.threads = [threading.Thread(target=read, args=[endpoint]) for endpoint in self.endpoints]
+        for thread in self.threads:
+            thread.start()
+
+    def join(self):
+        for thread in self.threads:
+            thread.join()
+
+    def longest_pause(self, start, end):
+        times = sorted([start, end, *(at for at in self.successes if start < at < end)])
+        return max(later - earlier for earlier, later in itertools.pairwise(times))

@@ -17,11 +17,14 @@ from faults import STORAGE_FAULTS, chosen
 from load import PYTHON, Stream, python_right, zipped
 from net import Net
 from nodes import ROOT
-from registers import Items, Objects
+from recovery import Recovery
+from registers import EventualReads, Items, Objects
 from run import CALM_S, expect, inflict, record_thread_errors
 from transfers import Bank
 
-PAUSE_LIMIT_S = 35
+PAUSE_LIMIT_S = 23
+# A read waits for the primary for a second, and its authorization may need two more reads.
+READ_PAUSE_LIMIT_S = 5
 
 
 class Load:
@@ -29,13 +32,14 @@ class Load:
         self.endpoints, self.stop = endpoints, threading.Event()
         self.invocations, self.bank = Stream("warm", "warm", 2, 0, endpoints, python_right), Bank(endpoints)
         self.registers = {"DynamoDB": Items(endpoints), "S3": Objects(endpoints)}
-        self.parts = [self.invocations, self.bank, *self.registers.values()]
+        self.recovery, self.reads = Recovery(endpoints), EventualReads(endpoints)
+        self.parts = [self.invocations, self.bank, *self.registers.values(), self.recovery, self.reads]
 
     def run(self, cluster, faults, minutes):
         """Returns the windows of the faults."""
         expect(aws.create(self.endpoints[0], "warm", zipped("app.py", PYTHON)), 201)
         aws.wait_active(self.endpoints[0], "warm")
-        for part in (self.bank, *self.registers.values()):
+        for part in (self.bank, *self.registers.values(), self.recovery):
             expect(part.prepare(), 200)
         for part in self.parts:
             part.start(self.stop)
@@ -58,6 +62,11 @@ def judge(load, windows):
         broken += report.broken_by(window, [], None)
         if pause > PAUSE_LIMIT_S:
             broken.append(f"{name}: writes paused for {pause} s, more than {PAUSE_LIMIT_S}")
+        pause = window["reads_paused_s"] = round(load.reads.longest_pause(window["at"], window["until"]), 1)
+        if pause > READ_PAUSE_LIMIT_S:
+            broken.append(f"{name}: eventually consistent reads paused for {pause} s, more than {READ_PAUSE_LIMIT_S}")
+    result["restores"], wrong = load.recovery.check()
+    broken += wrong
     if failed := [one for one in load.invocations.samples if report.is_failure(one) or one.wrong]:
         broken.append(f"{len(failed)} invocations failed, though they need no database; the first: {failed[0]}")
     for service, registers in load.registers.items():
@@ -94,10 +103,12 @@ def main():
     result["broken"] += thread_errors
     (base / "report.json").write_text(json.dumps(result, indent=1))
     for window in result["faults"]:
-        print(f"{window['fault']:<56}{window['node']:<4}writes paused for {window['writes_paused_s']} s")
+        print(f"{window['fault']:<56}{window['node']:<4}", end="")
+        print(f"writes paused for {window['writes_paused_s']} s, eventual reads for {window['reads_paused_s']} s")
     for service in load.registers:
         print(f"{service}: {dict(result[service]['outcomes'])}")
-    print(f"transfers: {dict(result['transfers'])}; {result['audits']} reads of all balances\n")
+    print(f"transfers: {dict(result['transfers'])}; {result['audits']} reads of all balances")
+    print(f"{result['restores']} tables were restored to random seconds\n")
     print(
         *[f"BROKEN: {text}" for text in result["broken"]] or ["every promise was kept"], base / "report.json", sep="\n"
     )

@@ -309,6 +309,9 @@ LAMBDA = [
 ]
 
 
+RECOVERY = tuple({"PointInTimeRecoveryEnabled": True, "RecoveryPeriodInDays": days} for days in (35, 7))
+
+
 def read_table(api, id, _):
     calls = api("dynamodb")
     table = calls.describe_table(TableName=id)["Table"]
@@ -325,6 +328,8 @@ def read_table(api, id, _):
         table.pop(name, None)
     is_encrypted = table.pop("SSEDescription", {}).get("Status") == "ENABLED"
     tags = calls.list_tags_of_resource(ResourceArn=table["TableArn"])
+    backups = calls.describe_continuous_backups(TableName=id)["ContinuousBackupsDescription"]
+    table["recovery days"] = backups["PointInTimeRecoveryDescription"].get("RecoveryPeriodInDays")
     return table, mode, kind, limits, is_encrypted, expiry["TimeToLiveStatus"] == "ENABLED" and expiry, tags
 
 
@@ -396,6 +401,7 @@ DATA = [
         {
             "GlobalSecondaryIndexes": (index("one"), index("two")),
             "OnDemandThroughput": ({"MaxReadRequestUnits": 5}, {"MaxWriteRequestUnits": 6}),
+            "PointInTimeRecoverySpecification": RECOVERY,
             "ProvisionedThroughput": (capacity(2), capacity("3")),
             "ResourcePolicy": tuple(
                 {"PolicyDocument": for_account(f"dynamodb:{one}", "*")} for one in ("Scan", "Query")
@@ -413,6 +419,7 @@ DATA = [
         skipped={
             "changes only with another property, in test_stack_safety.py": "AttributeDefinitions BillingMode DeletionProtectionEnabled KeySchema",
             MISSING: "SSESpecification",
+            "needs objects, in test_table_recovery.py": "ImportSourceSpecification",
         },
         data=(
             lambda api, id: api("dynamodb").put_item(TableName=id, Item=ITEM),

@@ -66,10 +66,7 @@ pub enum ItemChange {
 impl ItemAction {
     pub(crate) fn new(table: String, kind: ActionKind, key: Option<Item>) -> Result<Self> {
         if let ActionKind::Put(item) | ActionKind::Insert(item) = &kind {
-            item.check(1)?;
-            if item.size() > ITEM_MAX_BYTES {
-                return Err(invalid("Item size has exceeded the maximum allowed size"));
-            }
+            check_item(item)?;
         }
         Ok(Self {
             table,
@@ -270,7 +267,16 @@ impl ItemAction {
     }
 }
 
-fn check_new_key(keys: &KeySchema, item: &Item) -> Result<()> {
+/// Checks the size, the depth and the names of a new item.
+pub(crate) fn check_item(item: &Item) -> Result<()> {
+    item.check(1)?;
+    if item.size() > ITEM_MAX_BYTES {
+        return Err(invalid("Item size has exceeded the maximum allowed size"));
+    }
+    Ok(())
+}
+
+pub(crate) fn check_new_key(keys: &KeySchema, item: &Item) -> Result<()> {
     if let Some(key) = keys.attributes().find(|key| item.get(&key.name).is_none()) {
         return Err(invalid_parameter(format!(
             "Missing the key {} in the item",

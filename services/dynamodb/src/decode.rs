@@ -56,7 +56,12 @@ pub fn input_shape(operation: &str) -> Option<&'static Shape> {
 /// attribute value.
 pub fn decode<I: Input>(body: &[u8]) -> Result<I> {
     check::<I>(&mut serde_json::Deserializer::from_slice(body))?;
-    serde_json::from_slice(body).map_err(|error| rejection(&error))
+    decode_values(body)
+}
+
+/// Decodes a text without the model's checks. It takes about twenty times the size of the text.
+pub(crate) fn decode_values<T: DeserializeOwned>(text: &[u8]) -> Result<T> {
+    serde_json::from_slice(text).map_err(|error| rejection(&error))
 }
 
 /// Like [`decode`], for a request that is parsed already.
@@ -91,8 +96,8 @@ fn check<'de, I: Input>(input: impl Deserializer<'de, Error = serde_json::Error>
     reject_violations(&violations(shape, &members, None)).map_err(|error| invalid(error.message()))
 }
 
-/// Decodes the input of an operation of DynamoDB Streams, whose model this crate does not have. The
-/// type must have only strings and numbers.
+/// Decodes members without the model's checks: those of DynamoDB Streams, whose model this crate does
+/// not have, those that were checked as another type, and those of a gateway's own requests.
 ///
 /// # Errors
 /// The members are not of this type.

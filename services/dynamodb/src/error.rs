@@ -30,6 +30,9 @@ pub enum RequestError {
     Internal(String),
     #[error("{0}")]
     LimitExceeded(String),
+    /// An error of backups, restores, exports and imports: its code and its message.
+    #[error("{1}")]
+    Recovery(&'static str, String),
     #[error("{0}")]
     ResourceInUse(String),
     #[error("{0}")]
@@ -124,6 +127,7 @@ impl RequestError {
             Self::IdempotentParameterMismatch => "IdempotentParameterMismatchException",
             Self::Internal(_) => "InternalServerError",
             Self::LimitExceeded(_) => "LimitExceededException",
+            Self::Recovery(code, _) => code,
             Self::ResourceInUse(_) => "ResourceInUseException",
             Self::ResourceNotFound(_) => "ResourceNotFoundException",
             Self::Serialization(_) => "SerializationException",

@@ -8,6 +8,7 @@
 //! - `search` plans `Query`, `Scan` and `SELECT`, and `page` builds their responses.
 //! - `keys` gives items their positions, and `schema` their entries in indexes.
 //! - `tables` has the operations on the definition of a table.
+//! - `formats` has the files of exports and imports, and `transfers` the requests that run them.
 //! - `capacity` counts capacity units, and `response` and `error` have what clients get.
 //!
 //! Source: <https://docs.aws.amazon.com/amazondynamodb/latest/APIReference/>
@@ -19,6 +20,7 @@ mod decode;
 mod error;
 mod execution;
 mod expression;
+pub mod formats;
 pub mod keys;
 pub mod model;
 mod number;
@@ -30,6 +32,7 @@ mod search;
 pub mod tables;
 #[cfg(test)]
 mod tests;
+pub mod transfers;
 mod value;
 
 pub use self::access::TableAccess;

@@ -131,6 +131,13 @@ pub struct ConsumedCapacity {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
+pub struct CreateBackupInput {
+    pub table_name: String,
+    pub backup_name: String,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub struct CreateGlobalSecondaryIndexAction {
     pub index_name: String,
     pub key_schema: Vec<KeySchemaElement>,
@@ -193,6 +200,15 @@ pub struct CreateVectorIndexAction {
     pub distance_function: String,
 }
 
+#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct CsvOptions {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delimiter: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub header_list: Option<Vec<String>>,
+}
+
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Delete {
@@ -202,6 +218,12 @@ pub struct Delete {
     pub expression_attribute_names: Option<BTreeMap<String, String>>,
     pub expression_attribute_values: Option<Item>,
     pub return_values_on_condition_check_failure: Option<String>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct DeleteBackupInput {
+    pub backup_arn: String,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -259,9 +281,33 @@ pub struct DeleteVectorIndexAction {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
+pub struct DescribeBackupInput {
+    pub backup_arn: String,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct DescribeContinuousBackupsInput {
+    pub table_name: String,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub struct DescribeContributorInsightsInput {
     pub table_name: String,
     pub index_name: Option<String>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct DescribeExportInput {
+    pub export_arn: String,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct DescribeImportInput {
+    pub import_arn: String,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -320,6 +366,38 @@ pub struct ExpectedAttributeValue {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
+pub struct ExportTableToPointInTimeInput {
+    pub table_arn: String,
+    pub export_time: Option<Timestamp>,
+    pub client_token: Option<String>,
+    pub s3_bucket: String,
+    pub s3_bucket_owner: Option<String>,
+    pub s3_prefix: Option<String>,
+    pub s3_sse_algorithm: Option<String>,
+    pub s3_sse_kms_key_id: Option<String>,
+    pub export_format: Option<String>,
+    pub export_type: Option<String>,
+    pub incremental_export_specification: Option<IncrementalExportSpecification>,
+    pub filter_specification: Option<FilterSpecification>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct FilterSpecification {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub filter_expression: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub projection_expression: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_condition_expression: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expression_attribute_names: Option<BTreeMap<String, String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expression_attribute_values: Option<Item>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub struct Get {
     pub key: Item,
     pub table_name: String,
@@ -339,14 +417,20 @@ pub struct GetItemInput {
     pub expression_attribute_names: Option<BTreeMap<String, String>>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct GlobalSecondaryIndex {
+    #[serde(default)]
     pub index_name: String,
+    #[serde(default)]
     pub key_schema: Vec<KeySchemaElement>,
+    #[serde(default)]
     pub projection: Projection,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub provisioned_throughput: Option<ProvisionedThroughput>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub on_demand_throughput: Option<OnDemandThroughput>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub warm_throughput: Option<WarmThroughput>,
 }
 
@@ -412,6 +496,35 @@ pub struct GlobalTableWitnessGroupUpdate {
     pub delete: Option<DeleteGlobalTableWitnessGroupMemberAction>,
 }
 
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ImportTableInput {
+    pub client_token: Option<String>,
+    pub s3_bucket_source: S3BucketSource,
+    pub input_format: String,
+    pub input_format_options: Option<InputFormatOptions>,
+    pub input_compression_type: Option<String>,
+    pub table_creation_parameters: TableCreationParameters,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct IncrementalExportSpecification {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub export_from_time: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub export_to_time: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub export_view_type: Option<String>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct InputFormatOptions {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub csv: Option<CsvOptions>,
+}
+
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ItemCollectionMetrics {
@@ -446,6 +559,33 @@ pub struct KeysAndAttributes {
     pub projection_expression: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expression_attribute_names: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ListBackupsInput {
+    pub table_name: Option<String>,
+    pub limit: Option<i32>,
+    pub time_range_lower_bound: Option<Timestamp>,
+    pub time_range_upper_bound: Option<Timestamp>,
+    pub exclusive_start_backup_arn: Option<String>,
+    pub backup_type: Option<String>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ListExportsInput {
+    pub table_arn: Option<String>,
+    pub max_results: Option<i32>,
+    pub next_token: Option<String>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ListImportsInput {
+    pub table_arn: Option<String>,
+    pub page_size: Option<i32>,
+    pub next_token: Option<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -511,6 +651,13 @@ pub struct ParameterizedStatement {
     pub return_values_on_condition_check_failure: Option<String>,
 }
 
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct PointInTimeRecoverySpecification {
+    pub point_in_time_recovery_enabled: bool,
+    pub recovery_period_in_days: Option<i32>,
+}
+
 #[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Projection {
@@ -520,10 +667,12 @@ pub struct Projection {
     pub non_key_attributes: Option<Vec<String>>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ProvisionedThroughput {
+    #[serde(default)]
     pub read_capacity_units: i64,
+    #[serde(default)]
     pub write_capacity_units: i64,
 }
 
@@ -679,6 +828,50 @@ pub struct RestoreSummary {
     pub restore_in_progress: Option<bool>,
 }
 
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct RestoreTableFromBackupInput {
+    pub target_table_name: String,
+    pub backup_arn: String,
+    pub billing_mode_override: Option<String>,
+    pub global_secondary_index_override: Option<Vec<GlobalSecondaryIndex>>,
+    pub local_secondary_index_override: Option<Vec<LocalSecondaryIndex>>,
+    pub provisioned_throughput_override: Option<ProvisionedThroughput>,
+    pub on_demand_throughput_override: Option<OnDemandThroughput>,
+    #[serde(rename = "SSESpecificationOverride")]
+    pub sse_specification_override: Option<SSESpecification>,
+    pub vector_index_override: Option<Vec<VectorIndex>>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct RestoreTableToPointInTimeInput {
+    pub source_table_arn: Option<String>,
+    pub source_table_name: Option<String>,
+    pub target_table_name: String,
+    pub use_latest_restorable_time: Option<bool>,
+    pub restore_date_time: Option<Timestamp>,
+    pub billing_mode_override: Option<String>,
+    pub global_secondary_index_override: Option<Vec<GlobalSecondaryIndex>>,
+    pub local_secondary_index_override: Option<Vec<LocalSecondaryIndex>>,
+    pub provisioned_throughput_override: Option<ProvisionedThroughput>,
+    pub on_demand_throughput_override: Option<OnDemandThroughput>,
+    #[serde(rename = "SSESpecificationOverride")]
+    pub sse_specification_override: Option<SSESpecification>,
+    pub vector_index_override: Option<Vec<VectorIndex>>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct S3BucketSource {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub s3_bucket_owner: Option<String>,
+    #[serde(default)]
+    pub s3_bucket: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub s3_key_prefix: Option<String>,
+}
+
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct SSEDescription {
@@ -692,13 +885,14 @@ pub struct SSEDescription {
     pub inaccessible_encryption_date_time: Option<Timestamp>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct SSESpecification {
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
-    #[serde(rename = "SSEType")]
+    #[serde(rename = "SSEType", skip_serializing_if = "Option::is_none")]
     pub sse_type: Option<String>,
-    #[serde(rename = "KMSMasterKeyId")]
+    #[serde(rename = "KMSMasterKeyId", skip_serializing_if = "Option::is_none")]
     pub kms_master_key_id: Option<String>,
 }
 
@@ -748,6 +942,29 @@ pub struct TableClassSummary {
     pub table_class: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_update_date_time: Option<Timestamp>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct TableCreationParameters {
+    #[serde(default)]
+    pub table_name: String,
+    #[serde(default)]
+    pub attribute_definitions: Vec<AttributeDefinition>,
+    #[serde(default)]
+    pub key_schema: Vec<KeySchemaElement>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub billing_mode: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub provisioned_throughput: Option<ProvisionedThroughput>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_demand_throughput: Option<OnDemandThroughput>,
+    #[serde(rename = "SSESpecification", skip_serializing_if = "Option::is_none")]
+    pub sse_specification: Option<SSESpecification>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub global_secondary_indexes: Option<Vec<GlobalSecondaryIndex>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vector_indexes: Option<Vec<VectorIndex>>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize)]
@@ -909,6 +1126,13 @@ pub struct Update {
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
+pub struct UpdateContinuousBackupsInput {
+    pub table_name: String,
+    pub point_in_time_recovery_specification: PointInTimeRecoverySpecification,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub struct UpdateGlobalSecondaryIndexAction {
     pub index_name: String,
     pub provisioned_throughput: Option<ProvisionedThroughput>,
@@ -992,14 +1216,20 @@ pub struct VectorCapacity {
     pub vector_write_request_bytes: Option<f64>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct VectorIndex {
+    #[serde(default)]
     pub index_name: String,
+    #[serde(default)]
     pub vector_attribute: VectorAttributeDefinition,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub search_schema: Option<Vec<SearchSchemaElement>>,
+    #[serde(default)]
     pub projection: Projection,
+    #[serde(default)]
     pub dimensions: i64,
+    #[serde(default)]
     pub distance_function: String,
 }
 
@@ -1037,10 +1267,12 @@ pub struct VectorIndexUpdate {
     pub delete: Option<DeleteVectorIndexAction>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct WarmThroughput {
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub read_units_per_second: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub write_units_per_second: Option<i64>,
 }
 
@@ -1062,8 +1294,14 @@ impl Input for BatchGetItemInput {
 impl Input for BatchWriteItemInput {
     const SHAPE: &'static str = "BatchWriteItemInput";
 }
+impl Input for CreateBackupInput {
+    const SHAPE: &'static str = "CreateBackupInput";
+}
 impl Input for CreateTableInput {
     const SHAPE: &'static str = "CreateTableInput";
+}
+impl Input for DeleteBackupInput {
+    const SHAPE: &'static str = "DeleteBackupInput";
 }
 impl Input for DeleteItemInput {
     const SHAPE: &'static str = "DeleteItemInput";
@@ -1071,8 +1309,20 @@ impl Input for DeleteItemInput {
 impl Input for DeleteTableInput {
     const SHAPE: &'static str = "DeleteTableInput";
 }
+impl Input for DescribeBackupInput {
+    const SHAPE: &'static str = "DescribeBackupInput";
+}
+impl Input for DescribeContinuousBackupsInput {
+    const SHAPE: &'static str = "DescribeContinuousBackupsInput";
+}
 impl Input for DescribeContributorInsightsInput {
     const SHAPE: &'static str = "DescribeContributorInsightsInput";
+}
+impl Input for DescribeExportInput {
+    const SHAPE: &'static str = "DescribeExportInput";
+}
+impl Input for DescribeImportInput {
+    const SHAPE: &'static str = "DescribeImportInput";
 }
 impl Input for DescribeKinesisStreamingDestinationInput {
     const SHAPE: &'static str = "DescribeKinesisStreamingDestinationInput";
@@ -1089,8 +1339,23 @@ impl Input for ExecuteStatementInput {
 impl Input for ExecuteTransactionInput {
     const SHAPE: &'static str = "ExecuteTransactionInput";
 }
+impl Input for ExportTableToPointInTimeInput {
+    const SHAPE: &'static str = "ExportTableToPointInTimeInput";
+}
 impl Input for GetItemInput {
     const SHAPE: &'static str = "GetItemInput";
+}
+impl Input for ImportTableInput {
+    const SHAPE: &'static str = "ImportTableInput";
+}
+impl Input for ListBackupsInput {
+    const SHAPE: &'static str = "ListBackupsInput";
+}
+impl Input for ListExportsInput {
+    const SHAPE: &'static str = "ListExportsInput";
+}
+impl Input for ListImportsInput {
+    const SHAPE: &'static str = "ListImportsInput";
 }
 impl Input for ListTablesInput {
     const SHAPE: &'static str = "ListTablesInput";
@@ -1103,6 +1368,12 @@ impl Input for PutItemInput {
 }
 impl Input for QueryInput {
     const SHAPE: &'static str = "QueryInput";
+}
+impl Input for RestoreTableFromBackupInput {
+    const SHAPE: &'static str = "RestoreTableFromBackupInput";
+}
+impl Input for RestoreTableToPointInTimeInput {
+    const SHAPE: &'static str = "RestoreTableToPointInTimeInput";
 }
 impl Input for ScanInput {
     const SHAPE: &'static str = "ScanInput";
@@ -1119,6 +1390,9 @@ impl Input for TransactWriteItemsInput {
 impl Input for UntagResourceInput {
     const SHAPE: &'static str = "UntagResourceInput";
 }
+impl Input for UpdateContinuousBackupsInput {
+    const SHAPE: &'static str = "UpdateContinuousBackupsInput";
+}
 impl Input for UpdateItemInput {
     const SHAPE: &'static str = "UpdateItemInput";
 }
@@ -1134,14 +1408,26 @@ pub mod codes {
     use hearth_aws_protocol::ErrorCode;
     pub use hearth_aws_protocol::codes::*;
 
+    pub const BACKUP_IN_USE: ErrorCode = ErrorCode::new("BackupInUseException", 400);
+    pub const BACKUP_NOT_FOUND: ErrorCode = ErrorCode::new("BackupNotFoundException", 400);
     pub const CONDITIONAL_CHECK_FAILED: ErrorCode =
         ErrorCode::new("ConditionalCheckFailedException", 400);
+    pub const CONTINUOUS_BACKUPS_UNAVAILABLE: ErrorCode =
+        ErrorCode::new("ContinuousBackupsUnavailableException", 400);
     pub const DUPLICATE_ITEM: ErrorCode = ErrorCode::new("DuplicateItemException", 400);
+    pub const EXPORT_CONFLICT: ErrorCode = ErrorCode::new("ExportConflictException", 400);
+    pub const EXPORT_NOT_FOUND: ErrorCode = ErrorCode::new("ExportNotFoundException", 400);
     pub const IDEMPOTENT_PARAMETER_MISMATCH: ErrorCode =
         ErrorCode::new("IdempotentParameterMismatchException", 400).with_capital();
+    pub const IMPORT_CONFLICT: ErrorCode = ErrorCode::new("ImportConflictException", 400);
+    pub const IMPORT_NOT_FOUND: ErrorCode = ErrorCode::new("ImportNotFoundException", 400);
     pub const INTERNAL_SERVER_ERROR: ErrorCode = ErrorCode::new("InternalServerError", 500);
+    pub const INVALID_EXPORT_TIME: ErrorCode = ErrorCode::new("InvalidExportTimeException", 400);
+    pub const INVALID_RESTORE_TIME: ErrorCode = ErrorCode::new("InvalidRestoreTimeException", 400);
     pub const ITEM_COLLECTION_SIZE_LIMIT_EXCEEDED: ErrorCode =
         ErrorCode::new("ItemCollectionSizeLimitExceededException", 400);
+    pub const POINT_IN_TIME_RECOVERY_UNAVAILABLE: ErrorCode =
+        ErrorCode::new("PointInTimeRecoveryUnavailableException", 400);
     pub const PROVISIONED_THROUGHPUT_EXCEEDED: ErrorCode =
         ErrorCode::new("ProvisionedThroughputExceededException", 400);
     pub const REPLICATED_WRITE_CONFLICT: ErrorCode =
@@ -1149,6 +1435,9 @@ pub mod codes {
     pub const REQUEST_LIMIT_EXCEEDED: ErrorCode = ErrorCode::new("RequestLimitExceeded", 400);
     pub const RESOURCE_IN_USE: ErrorCode = ErrorCode::new("ResourceInUseException", 400);
     pub const RESOURCE_NOT_FOUND: ErrorCode = ErrorCode::new("ResourceNotFoundException", 400);
+    pub const TABLE_ALREADY_EXISTS: ErrorCode = ErrorCode::new("TableAlreadyExistsException", 400);
+    pub const TABLE_IN_USE: ErrorCode = ErrorCode::new("TableInUseException", 400);
+    pub const TABLE_NOT_FOUND: ErrorCode = ErrorCode::new("TableNotFoundException", 400);
     pub const TRANSACTION_CANCELED: ErrorCode =
         ErrorCode::new("TransactionCanceledException", 400).with_capital();
     pub const TRANSACTION_CONFLICT: ErrorCode = ErrorCode::new("TransactionConflictException", 400);

@@ -196,6 +196,17 @@ impl Json {
         }
     }
 
+    /// Adds a member to an object, or replaces it.
+    pub(super) fn insert(&mut self, name: &str, text: &str) {
+        self.remove(name);
+        if let Self::Object(members) = self {
+            let mut all = std::mem::take(members).into_vec();
+            let at = all.partition_point(|(known, _)| **known < *name);
+            all.insert(at, (name.into(), Self::Text(text.into())));
+            *members = all.into();
+        }
+    }
+
     /// Replaces the value of an existing member.
     pub(super) fn replace(&mut self, name: &str, text: &str) {
         if let Some(value) = self.get_mut(name) {

@@ -27,11 +27,48 @@ enum ResourceSelector {
     /// `ResourceArn` is a table or a stream.
     Tagged,
     Iterator,
+    /// `TableArn` is a table. A list without it covers the account.
+    Arn,
+    /// `TargetTableName` is a new table, and a table or a backup is its source.
+    Restore,
+    Import,
 }
 
-/// The operations that the gateway can authorize. Restores, imports, exports and replication use
-/// further resources with the operator's key, so only the account's root may call them.
-const OPERATIONS: [(ResourceSelector, &str); 8] = [
+/// The actions that a restore needs on its new table. Source:
+/// <https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/backuprestore_IAM.html>
+const OF_RESTORES: &str = "BatchWriteItem DeleteItem GetItem PutItem Query Scan UpdateItem";
+
+/// Whether an operation creates a table from other data.
+pub(super) fn fills_table(operation: &str) -> bool {
+    operation.starts_with("RestoreTable") || operation == "ImportTable"
+}
+
+/// Whether an external server would use a further resource with the operator's key for an operation,
+/// or show those of all accounts. Only the management account's root may then call it.
+pub(super) fn uses_other_resources(operation: &str) -> bool {
+    fills_table(operation) || operation.contains("Export") || operation.contains("Import")
+}
+
+/// The operations that the gateway can authorize. Replication uses further resources with the
+/// operator's key, so only the account's root may call its operations.
+const OPERATIONS: [(ResourceSelector, &str); 13] = [
+    (
+        ResourceSelector::Arn,
+        "ExportTableToPointInTime ListExports ListImports",
+    ),
+    (
+        ResourceSelector::Restore,
+        "RestoreTableFromBackup RestoreTableToPointInTime",
+    ),
+    (ResourceSelector::Import, "ImportTable"),
+    (
+        ResourceSelector::Part("ExportArn", "export"),
+        "DescribeExport",
+    ),
+    (
+        ResourceSelector::Part("ImportArn", "import"),
+        "DescribeImport",
+    ),
     (
         ResourceSelector::Account,
         "DescribeEndpoints DescribeLimits ListBackups ListContributorInsights ListGlobalTables
@@ -102,6 +139,20 @@ pub(super) fn needed(
         ResourceSelector::Iterator => {
             vec![part("ShardIterator", issued_for.unwrap_or(""), "stream")?]
         }
+        ResourceSelector::Arn => match input.optional("TableArn")? {
+            None if operation.starts_with("List") => {
+                return Ok(vec![RequiredPermission::untagged(action, "*")]);
+            }
+            _ => vec![table(scope, input.required("TableArn")?)?],
+        },
+        ResourceSelector::Restore => return of_restore(scope, call, &action),
+        ResourceSelector::Import => {
+            let parameters = input.get("TableCreationParameters");
+            vec![table(
+                scope,
+                name("TableName", parameters.required("TableName")?)?,
+            )?]
+        }
         ResourceSelector::Tagged => {
             let arn = input.required("ResourceArn")?;
             let (target, kind) = ResourceTarget::parse(scope, "dynamodb", "ResourceArn", arn)?;
@@ -128,6 +179,43 @@ pub(super) fn needed(
             all.push(target.permission(action).with_request_tags(call)?);
         }
     }
+    Ok(all)
+}
+
+/// Returns the permissions of a restore. The first is on the source, and the last on the new table.
+fn of_restore(
+    scope: ArnScope<'_>,
+    call: &JsonCall,
+    action: &str,
+) -> Result<Vec<RequiredPermission>, ApiError> {
+    let input = &call.input;
+    let target = table(
+        scope,
+        name("TargetTableName", input.required("TargetTableName")?)?,
+    )?;
+    let on_target = |action| target.permission(format!("dynamodb:{action}"));
+    let mut all: Vec<_> = OF_RESTORES.split(' ').map(on_target).collect();
+
+    let source = if call.operation == "RestoreTableFromBackup" {
+        all.push(target.permission(action));
+        match ResourceTarget::parse(scope, "dynamodb", "BackupArn", input.required("BackupArn")?)? {
+            (backup, "backup") => backup,
+            _ => return Err(invalid("BackupArn")),
+        }
+    } else {
+        match (
+            input.optional("SourceTableName")?,
+            input.optional("SourceTableArn")?,
+        ) {
+            (Some(text), None) | (None, Some(text)) => table(scope, text)?,
+            _ => {
+                return Err(ApiError::validation(
+                    "Specify either SourceTableName or SourceTableArn.",
+                ));
+            }
+        }
+    };
+    all.insert(0, source.permission(action));
     Ok(all)
 }
 

@@ -12,7 +12,8 @@ use hearth_node::shutdown::Shutdown;
 use hearth_routing::BudgetShare;
 use hearth_storage::Storage;
 
-/// The gateway's clients, state and limits. Its `parts` must have a `DescriptionCache`.
+/// The gateway's clients, state and limits. Its `parts` must have a `DescriptionCache` and a
+/// `TransferSignal`.
 pub trait ProxyHost: Platform {
     /// Returns a handle for work that outlives a request.
     fn shared(&self) -> Result<Arc<dyn ProxyHost>, ApiError>;

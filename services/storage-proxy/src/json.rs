@@ -21,8 +21,8 @@ use super::document::{self, Json};
 use super::namespace::{self, BatchArns, Namespace};
 use super::resource_policy::{self, PolicyTarget};
 use super::{
-    RequiredPermission, dynamodb, encoded, items, keys, kinesis, lists, lookup, query_pairs,
-    recovery, sqs, tokens,
+    RequiredPermission, dynamodb, encoded, items, keys, kinesis, lists, lookup, query_pairs, sqs,
+    tokens, transfers,
 };
 use crate::ProxyHost;
 
@@ -217,11 +217,18 @@ async fn send_document(
         }
     }
     let namespace = Namespace::new(app, owner.as_ref().unwrap_or(cx));
-    let arn = needed.first().map(|one| one.resource.clone());
-    let resource = needed.first().and_then(|one| one.tagged.clone());
+    // A restore is about its new table, which must not get the policy of an earlier one.
+    let subject = if dynamodb::fills_table(&call.operation) {
+        needed.last()
+    } else {
+        needed.first()
+    };
+    let arn = subject.map(|one| one.resource.clone());
+    let resource = subject.and_then(|one| one.tagged.clone());
     super::authorize(app, cx, needed).await?;
     keys::validate(app, cx, &mut call, resource.as_ref()).await?;
     Box::pin(namespace.map_request(&mut call)).await?;
+    transfers::before_request(app, cx, &mut call)?;
     let mut policy = arn.as_ref().map(|arn| PolicyTarget {
         namespace: &namespace,
         arn,
@@ -229,11 +236,6 @@ async fn send_document(
     });
     if let Some(policy) = &mut policy
         && let Some(output) = Box::pin(policy.before_request(&mut call)).await?
-    {
-        return Ok(call.response(StatusCode::OK, &output));
-    }
-    if let Some(table) = &policy
-        && let Some(output) = Box::pin(recovery::respond(table, &call)).await?
     {
         return Ok(call.response(StatusCode::OK, &output));
     }
@@ -245,7 +247,7 @@ async fn send_document(
     let response = forward(&namespace, call, headers, size).await?;
     if let Some(policy) = policy.filter(|_| response.status().is_success()) {
         Box::pin(policy.after_success(&operation)).await?;
-        Box::pin(recovery::after_success(&policy, &operation)).await?;
+        transfers::after_success(app, &operation);
     }
     let response =
         Box::pin(namespace.map_response(&operation, encoding, BatchArns::new(), response)).await?;
@@ -420,6 +422,9 @@ impl JsonCall {
         issued_for: Result<Option<String>, ApiError>,
     ) -> Result<(Option<Context>, Vec<RequiredPermission>), ApiError> {
         let stream = issued_for?;
+        if dynamodb::uses_other_resources(&self.operation) && !app.is_embedded(self.service) {
+            return Err(unknown_operation());
+        }
         let mut needed = self.required_permissions(cx.scope(), stream.as_deref())?;
         let owner = namespace::foreign_owner(app, cx, self.service, &needed);
         let owner = owner.map(|owner| cx.in_account(&owner));
@@ -605,6 +610,21 @@ mod tests {
             ("DeleteTable", json!({"TableName": part}), ""),
             ("DeleteTable", json!({}), ""),
             ("Unknown", json!({"TableName": "a"}), ""),
+            (
+                "RestoreTableToPointInTime",
+                json!({"SourceTableName": "a", "TargetTableName": "b"}),
+                "table/b",
+            ),
+            (
+                "RestoreTableToPointInTime",
+                json!({"SourceTableName": "a", "SourceTableArn": other, "TargetTableName": "b"}),
+                "",
+            ),
+            (
+                "ImportTable",
+                json!({"TableCreationParameters": {"TableName": "a"}}),
+                "table/a",
+            ),
             ("ListTables", json!({"TableName": "a"}), "*"),
             ("GetRecords", json!({"StreamArn": stream}), ""),
             (
@@ -689,7 +709,7 @@ mod tests {
                 .len(),
             1
         );
-        assert!(parse(table, json, "DynamoDB_20120810.CreateBackup", twice).is_err());
+        assert!(parse(table, json, "DynamoDB_20120810.DescribeLimits", twice).is_err());
         let list = "Kinesis_20131202.ListStreams";
         assert!(parse(Service::Kinesis, cbor::CONTENT_TYPE, list, &binary).is_ok());
         let form = parse(Service::Sqs, FORM, "", b"Action=PurgeQueue").unwrap();

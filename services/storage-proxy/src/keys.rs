@@ -12,6 +12,7 @@ use http::{HeaderMap, HeaderValue, Method, Response};
 
 use super::document::Json;
 use super::json::JsonCall;
+use super::namespace::Namespace;
 use super::resource::Resource;
 use super::s3::{Object, S3Target};
 use super::{RequiredPermission, lookup};
@@ -25,7 +26,14 @@ const CUSTOMER_ALGORITHM: &str = "x-amz-server-side-encryption-customer-algorith
 
 /// The prefixes of the DynamoDB actions that read or write items, in addition to the actions whose
 /// names end with `Item`.
-const OF_ITEMS: [&str; 3] = ["dynamodb:PartiQL", "dynamodb:Query", "dynamodb:Scan"];
+const OF_ITEMS: [&str; 6] = [
+    "dynamodb:CreateBackup",
+    "dynamodb:ExportTableToPointInTime",
+    "dynamodb:PartiQL",
+    "dynamodb:Query",
+    "dynamodb:RestoreTableToPointInTime",
+    "dynamodb:Scan",
+];
 
 /// Converts a KMS error to the service's error.
 fn error(service: Service, failure: CallError) -> ApiError {
@@ -106,22 +114,49 @@ pub(super) async fn check(
     let Some(key) = key_of(app, owner, resource).await? else {
         return Ok(());
     };
+    check_use(cx, owner, resource, &key, key_use).await
+}
+
+async fn check_use(
+    cx: &Context,
+    owner: &Context,
+    resource: &Resource,
+    key: &str,
+    key_use: KeyUse,
+) -> Result<(), ApiError> {
     let checked = match resource {
         Resource::Stream(name) => {
             let arn = owner.arn("kinesis", &format!("stream/{name}"));
             let context = [("aws:kinesis:arn", arn.as_str())];
-            cx.check_key("kinesis", &key, key_use, &context).await
+            cx.check_key("kinesis", key, key_use, &context).await
         }
         Resource::Table(name) => {
             let context = [
                 ("aws:dynamodb:tableName", name.as_str()),
                 ("aws:dynamodb:subscriberId", owner.account().as_str()),
             ];
-            cx.check_key("dynamodb", &key, key_use, &context).await
+            cx.check_key("dynamodb", key, key_use, &context).await
         }
         Resource::Bucket(_) | Resource::Queue(_) => Ok(()),
     };
     checked.map_err(|failure| error(resource.service(), failure))
+}
+
+/// Checks that the caller can use the key of a backup, which may outlive its table. A restore could
+/// otherwise move the items to another key.
+async fn check_backup(app: &dyn ProxyHost, cx: &Context, arn: &str) -> Result<(), ApiError> {
+    let input = serde_json::json!({ "BackupArn": Namespace::new(app, cx).server_name(arn).await? });
+    let output = lookup::call(app, Service::DynamoDb, "DescribeBackup", &input).await?;
+    let output = output.ok_or_else(|| super::invalid("BackupArn"))?;
+    let features = &output["BackupDescription"]["SourceTableFeatureDetails"];
+    let Some(key) = features["SSEDescription"]["KMSMasterKeyArn"].as_str() else {
+        return Ok(());
+    };
+    let KeyStatus::Customer { arn: key, .. } = key_status(cx, key).await? else {
+        return Ok(());
+    };
+    let table = Resource::Table(arn.split('/').nth(1).unwrap_or_default().to_owned());
+    check_use(cx, cx, &table, &key, KeyUse::Decrypt).await
 }
 
 /// Validates the KMS key that a request assigns to a table or a stream. `resource` is the table or
@@ -144,7 +179,19 @@ pub(super) async fn validate(
     if let Some(stream) = resource.filter(|_| call.operation.ends_with("StreamEncryption")) {
         check(app, cx, cx.account(), stream, KeyUse::Decrypt).await?;
     }
-    let Some(settings) = call.input.get_mut("SSESpecification") else {
+    if call.operation == "RestoreTableFromBackup" {
+        Box::pin(check_backup(app, cx, call.input.required("BackupArn")?)).await?;
+    }
+
+    let settings = match &*call.operation {
+        "ImportTable" => {
+            let parameters = call.input.get_mut("TableCreationParameters");
+            parameters.and_then(|all| all.get_mut("SSESpecification"))
+        }
+        name if name.starts_with("RestoreTable") => call.input.get_mut("SSESpecificationOverride"),
+        _ => call.input.get_mut("SSESpecification"),
+    };
+    let Some(settings) = settings else {
         return Ok(());
     };
     let key = match settings.optional(TABLE_KEY)? {

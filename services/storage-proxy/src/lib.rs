@@ -10,8 +10,8 @@
 //! - `bucket_owners` keeps the buckets of accounts apart, `namespace` and `lists` their tables and
 //!   streams.
 //! - `bucket_tags` has the tags of new buckets, and the tag operations of S3 Control.
-//! - `resource_policy` has the policies of tables and streams, and `recovery` the placeholder of
-//!   point-in-time recovery.
+//! - `resource_policy` has the policies of tables and streams.
+//! - `transfers` runs the exports and imports of tables.
 //! - `chunked` decodes and verifies uploads in S3's chunked encoding.
 //! - `tokens` binds shard iterators to their streams.
 //! - `lookup` reads tags and key schemas for condition keys.
@@ -41,13 +41,13 @@ pub mod lookup;
 mod namespace;
 mod public_access;
 pub mod quotas;
-mod recovery;
 mod resource;
 mod resource_policy;
 pub mod s3;
 mod s3_access;
 mod sqs;
 mod tokens;
+pub mod transfers;
 pub mod website;
 mod work;
 

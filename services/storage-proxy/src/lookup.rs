@@ -81,7 +81,15 @@ fn cache(app: &dyn ProxyHost) -> MutexGuard<'_, Descriptions> {
 
 /// Whether an operation can change a description.
 pub(super) fn is_change(operation: &str) -> bool {
-    let verbs = ["AddTags", "Create", "RemoveTags", "Tag", "Untag"];
+    let verbs = [
+        "AddTags",
+        "Create",
+        "Import",
+        "RemoveTags",
+        "Restore",
+        "Tag",
+        "Untag",
+    ];
     let others = ["DeleteQueue", "DeleteStream", "DeleteTable", "UpdateTable"];
     verbs.iter().any(|verb| operation.starts_with(verb))
         || others.contains(&operation)
@@ -257,7 +265,15 @@ pub(super) async fn call(
     let mut request = call.request(&HeaderMap::new())?;
     // A lookup waits in the turn of the resource's owner, as the request that needs it does.
     let names = ["TableName", "StreamName"].map(|member| input[member].as_str());
-    if let Some(owner) = names.into_iter().flatten().find_map(storage_owner) {
+    let of_backup = input["BackupArn"]
+        .as_str()
+        .and_then(|arn| arn.split('/').nth(1));
+    if let Some(owner) = names
+        .into_iter()
+        .chain([of_backup])
+        .flatten()
+        .find_map(storage_owner)
+    {
         request.extensions_mut().insert(ResourceOwner(owner));
     }
     let (status, body) = fetch(app, service, request).await?;
@@ -276,7 +292,12 @@ fn parse_output(
     // Harmless: an error without a readable code gives `None`, like any unknown error.
     let output = output.ok();
     let code = output.as_ref().and_then(|output| output["__type"].as_str());
-    let missing = ["ResourceNotFound", "QueueDoesNotExist", "NonExistentQueue"];
+    let missing = [
+        "BackupNotFound",
+        "NonExistentQueue",
+        "QueueDoesNotExist",
+        "ResourceNotFound",
+    ];
     let is_missing = code.is_some_and(|code| missing.iter().any(|name| code.contains(name)));
     Ok(is_missing.then_some(Value::Null))
 }

@@ -29,23 +29,21 @@ const RESPONSE_MAX_BYTES: usize = 32 << 20;
 const TOKEN_MAX_BYTES: usize = 36;
 /// The request members that name a table or a stream, or a part of one. Some servers ignore the
 /// case of member names.
-const NAMING: [&str; 5] = [
-    "ConsumerARN",
-    "ResourceArn",
-    "StreamArn",
-    "StreamName",
-    "TableName",
-];
+const NAMING: &str = "BackupArn ConsumerARN ExclusiveStartBackupArn ExportArn ImportArn ResourceArn \
+                      SourceTableArn SourceTableName StreamArn StreamName TableArn TableName \
+                      TargetTableName";
 /// The response members that hold the client's own data or the server's tokens.
-const OPAQUE: &str = "Attributes CancellationReasons Item Items LastEvaluatedKey NextToken Policy \
+const OPAQUE: &str = "Attributes CancellationReasons ExportManifest InputFormatOptions Item Items \
+                      LastEvaluatedKey NextToken Policy S3Bucket S3BucketSource S3Prefix \
                       ShardIterator Tags";
 /// The response members whose keys are table names.
 const BY_TABLE: &str = "ItemCollectionMetrics Responses UnprocessedItems UnprocessedKeys";
 /// The operations and request members that affect the whole server, or use a second resource with
 /// the operator's key.
-const SERVER_WIDE: &str = "CreateBackup DeleteBackup DescribeAccountSettings DescribeBackup \
-                           GlobalTableSourceArn ListBackups ListContributorInsights \
+const SERVER_WIDE: &str = "DescribeAccountSettings GlobalTableSourceArn ListContributorInsights \
                            ListGlobalTables ReplicaUpdates UpdateAccountSettings";
+/// The operations that only Hearth's own storage limits to one account.
+const OF_BACKUPS: &str = "CreateBackup DeleteBackup DescribeBackup ListBackups";
 
 fn is_in(list: &str, name: &str) -> bool {
     list.split_ascii_whitespace().any(|one| one == name)
@@ -182,9 +180,10 @@ impl<'a> Namespace<'a> {
             return Ok(());
         }
         let members = call.input.members().iter().map(|(name, _)| &**name);
+        let is_external = !self.app.is_embedded(call.service);
         if let Some(name) = members
             .chain([&*call.operation])
-            .find(|name| is_in(SERVER_WIDE, name))
+            .find(|name| is_in(SERVER_WIDE, name) || (is_external && is_in(OF_BACKUPS, name)))
         {
             let text = format!("Only the management account can use {name}.");
             return Err(ApiError::access_denied(text));
@@ -210,6 +209,9 @@ impl<'a> Namespace<'a> {
                 }
             }
         }
+        if let Some(parameters) = call.input.get_mut("TableCreationParameters") {
+            self.map_members(parameters).await?;
+        }
         self.map_members(&mut call.input).await
     }
 
@@ -219,7 +221,9 @@ impl<'a> Namespace<'a> {
         };
         for (member, value) in members {
             if let Json::Text(name) = value
-                && NAMING.iter().any(|one| one.eq_ignore_ascii_case(member))
+                && NAMING
+                    .split(' ')
+                    .any(|one| one.eq_ignore_ascii_case(member))
             {
                 *name = self.server_name(name).await?;
             }

@@ -82,7 +82,7 @@ pub(super) fn has_any_deny(cx: &Context) -> bool {
 }
 
 fn is_creation(operation: &str) -> bool {
-    matches!(operation, "CreateStream" | "CreateTable")
+    matches!(operation, "CreateStream" | "CreateTable" | "ImportTable")
 }
 
 /// Whether a request reads or changes a policy. The server must never get it unchanged.
@@ -124,7 +124,7 @@ impl PolicyTarget<'_> {
         &mut self,
         call: &mut JsonCall,
     ) -> Result<Option<Value>, ApiError> {
-        if is_creation(&call.operation) {
+        if is_creation(&call.operation) || super::dynamodb::fills_table(&call.operation) {
             let text = call.input.optional("ResourcePolicy")?;
             self.initial = text
                 .map(|text| parse(call.service, text, self.arn))

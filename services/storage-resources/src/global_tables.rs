@@ -8,7 +8,7 @@ use hearth_kit::cloudformation::{
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
-use super::tables::{table, update_table};
+use super::tables::{RECOVERY, table, update_table};
 
 pub(super) const TYPES: &[ResourceHandlers] = &[ResourceHandlers {
     name: "AWS::DynamoDB::GlobalTable",
@@ -62,7 +62,7 @@ fn regional_properties(
 async fn as_table(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let mut changed = job.changed.clone();
     if changed.contains("Replicas") {
-        changed.insert("Tags".to_owned());
+        changed.extend(["Tags", RECOVERY].map(str::to_owned));
     }
     if job.property("Replicas").is_some_and(|all| {
         [&all[0], &all[0]["ReplicaStreamSpecification"]]

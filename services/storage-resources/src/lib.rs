@@ -143,6 +143,16 @@ async fn read_table(job: &ResourceJob<'_>) -> Result<Value, CallError> {
         table["StreamSpecification"]["ResourcePolicy"] =
             read_policy(table["LatestStreamArn"].clone()).await?;
     }
+    if job.property(tables::RECOVERY).is_some() {
+        let path = "/ContinuousBackupsDescription/PointInTimeRecoveryDescription";
+        let recovery = job
+            .fetch("dynamodb", "DescribeContinuousBackups", named.clone(), path)
+            .await?;
+        table[tables::RECOVERY] = json!({
+            "PointInTimeRecoveryEnabled": recovery["PointInTimeRecoveryStatus"] == "ENABLED",
+            "RecoveryPeriodInDays": recovery["RecoveryPeriodInDays"],
+        });
+    }
     if let Some(desired) = job.property("TimeToLiveSpecification") {
         let expiry = job
             .fetch(

@@ -13,6 +13,7 @@ use serde_json::{Map, Value, json};
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum number of polls: ten minutes.
 pub(super) const LOOKS_MAX: u32 = 6_000;
+pub(super) const RECOVERY: &str = "PointInTimeRecoverySpecification";
 /// The members of tables that are numbers. Templates may write them as strings.
 const NUMBERS: [&str; 4] = [
     "ReadCapacityUnits",
@@ -113,6 +114,9 @@ fn table_input(job: &ResourceJob<'_>, name: &str) -> Map<String, Value> {
 pub(super) async fn table(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
     let name = job.name("TableName", 255);
     let mut input = table_input(job, &name);
+    if let Some(source) = job.property("ImportSourceSpecification") {
+        return import_table(job, &name, input, source).await;
+    }
     let tags = job.tag_list();
     if tags.as_array().is_some_and(|tags| !tags.is_empty()) {
         input.insert("Tags".to_owned(), tags);
@@ -128,12 +132,132 @@ pub(super) async fn table(job: &ResourceJob<'_>) -> Result<PhysicalResource, Cal
     table_settings(job, &name).await
 }
 
+/// Creates a table from objects in S3, and then applies the settings that `ImportTable` lacks.
+async fn import_table(
+    job: &ResourceJob<'_>,
+    name: &str,
+    parameters: Map<String, Value>,
+    source: &Value,
+) -> Result<PhysicalResource, CallError> {
+    if parameters.contains_key("LocalSecondaryIndexes") {
+        let text = "A table with ImportSourceSpecification cannot have LocalSecondaryIndexes.";
+        return Err(CallError::new("ValidationException", text, 400));
+    }
+    let mut input = source.clone();
+    input["TableCreationParameters"] = parameters.clone().into();
+    let arn = job.cx.arn("dynamodb", &format!("table/{name}"));
+    match job.call("dynamodb", "ImportTable", input).await {
+        Err(failure) if failure.is_already_exists() && job.is_own("TableName") => {}
+        started => drop(started?),
+    }
+    job.record_partial(&physical(name, Value::Null, Value::Null));
+    wait_for_import(job, &arn).await?;
+
+    let current = Value::Object(active_table(job, name).await?);
+    for mut change in setting_changes(job, &current, &parameters.into()) {
+        change["TableName"] = name.into();
+        job.call("dynamodb", "UpdateTable", change).await?;
+    }
+    let tags = job.tag_list();
+    if tags.as_array().is_some_and(|tags| !tags.is_empty()) {
+        job.call(
+            "dynamodb",
+            "TagResource",
+            json!({ "ResourceArn": arn, "Tags": tags }),
+        )
+        .await?;
+    }
+    table_settings(job, name).await
+}
+
+/// Waits for the newest import of a table, for up to 16 hours.
+async fn wait_for_import(job: &ResourceJob<'_>, table_arn: &str) -> Result<(), CallError> {
+    let (mut input, mut newest) = (json!({ "TableArn": table_arn }), Value::Null);
+    loop {
+        let page = Value::Object(job.call("dynamodb", "ListImports", input.clone()).await?);
+        let last = page["ImportSummaryList"]
+            .as_array()
+            .and_then(|all| all.last());
+        newest = last.map_or(newest, |last| last["ImportArn"].clone());
+        input["NextToken"] = page["NextToken"].clone();
+        if input["NextToken"].is_null() {
+            break;
+        }
+    }
+
+    for look in 0..LOOKS_MAX {
+        let input = json!({ "ImportArn": newest });
+        let import = job
+            .fetch(
+                "dynamodb",
+                "DescribeImport",
+                input,
+                "/ImportTableDescription",
+            )
+            .await?;
+        match &*text(&import["ImportStatus"]) {
+            "COMPLETED" => return Ok(()),
+            "IN_PROGRESS" => {
+                job.cx
+                    .platform
+                    .wait(POLL_INTERVAL * (look + 1).min(100))
+                    .await
+            }
+            status => {
+                let reason = import["FailureMessage"].as_str().unwrap_or(status);
+                return Err(CallError::new("ImportFailed", reason, 400));
+            }
+        }
+    }
+    Err(CallError::new(
+        "NotStabilized",
+        "The import did not finish in time.",
+        400,
+    ))
+}
+
+/// Applies the setting of point-in-time recovery.
+async fn recovery(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
+    let desired = job.property(RECOVERY).unwrap_or(&Value::Null);
+    let is_enabled = text(&desired["PointInTimeRecoveryEnabled"]) == "true";
+    let mut setting = json!({ "PointInTimeRecoveryEnabled": is_enabled });
+    if is_enabled {
+        // The service would keep an earlier period, but a template without one means the default.
+        let days = &desired["RecoveryPeriodInDays"];
+        setting["RecoveryPeriodInDays"] = match days {
+            Value::Null => 35.into(),
+            Value::String(text) => text
+                .parse::<u64>()
+                .map_or_else(|_| days.clone(), Value::from),
+            _ => days.clone(),
+        };
+    } else {
+        // An external server may lack the operations, and then has no recovery to turn off.
+        let current = job.call(
+            "dynamodb",
+            "DescribeContinuousBackups",
+            json!({ "TableName": name }),
+        );
+        match current.await {
+            Err(failure) if failure.code.starts_with("UnknownOperation") => return Ok(()),
+            current => drop(current?),
+        }
+    }
+    let input = json!({ "TableName": name, RECOVERY: setting });
+    job.call("dynamodb", "UpdateContinuousBackups", input)
+        .await
+        .map(drop)
+}
+
 /// Waits until a table is ready, applies the settings that need separate API calls, and returns the
 /// table as a physical resource.
 async fn table_settings(job: &ResourceJob<'_>, name: &str) -> Result<PhysicalResource, CallError> {
     let table = active_table(job, name).await?;
     if job.needs_setting("TimeToLiveSpecification") {
         time_to_live(job, name).await?;
+    }
+    if job.needs_setting(RECOVERY) {
+        recovery(job, name).await?;
     }
     let (arn, stream_arn) = (
         member(&table, "TableArn"),
@@ -268,7 +392,7 @@ fn setting_changes(job: &ResourceJob<'_>, current: &Value, desired: &Value) -> V
     let is_protected = desired["DeletionProtectionEnabled"] == true;
     // A global table has some of these settings in `Replicas`, so a change of that property counts
     // too.
-    let is_changed = |name: &str| job.changed.contains(name) || job.changed.contains("Replicas");
+    let is_changed = |name: &str| job.needs_setting(name) || job.changed.contains("Replicas");
     if is_changed("DeletionProtectionEnabled")
         && is_protected != (current["DeletionProtectionEnabled"] == true)
     {
@@ -305,7 +429,7 @@ fn setting_changes(job: &ResourceJob<'_>, current: &Value, desired: &Value) -> V
     };
     // The view type of an existing DynamoDB stream cannot be changed, so a different view type
     // needs a new stream.
-    if job.changed.contains("StreamSpecification") && view(current) != view(desired) {
+    if job.needs_setting("StreamSpecification") && view(current) != view(desired) {
         changes.extend(
             view(current).map(|_| json!({ "StreamSpecification": { "StreamEnabled": false } })),
         );

@@ -2,27 +2,37 @@
 //! decodes and evaluates it, and this module reads and writes its rows (ADR 77).
 //! - `items`, `pages`, `tables` and `streams` have the operations, and `background` the other work.
 //! - `catalog` has the tables, `format` the stored form of their definitions, and `rows` their items.
+//! - `recovery`, `backups` and `transfers` copy tables, with `jobs` that read a table's `history`.
+//!   `archive` has their descriptions.
 //! - `idempotency` keeps tokens with a `digest` of their request.
 
+mod archive;
 mod background;
+mod backups;
 mod catalog;
 mod digest;
 mod format;
+mod history;
 mod idempotency;
 mod items;
+mod jobs;
 mod pages;
+mod recovery;
 mod rows;
 mod streams;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod transfers;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hearth_aws_protocol::model::Input;
 use hearth_core::account::storage_prefix;
 use hearth_core::ids::AccountId;
 use hearth_dynamodb::tables::ArnScope;
+use hearth_dynamodb::transfers::{Claim, Purge, ReadLines, TransferRequest as _, Update};
 use hearth_dynamodb::{DataRequest, RequestError, TableSchema, decode_members, decode_unmodeled};
 use hearth_node::slots::Slots;
 use hearth_node::{NodeEnv, blocking};
@@ -31,8 +41,11 @@ use serde_json::{Map, Value};
 use tokio::sync::Notify;
 use tracing::error;
 
+pub(crate) use self::backups::creation_input;
 pub(crate) use self::catalog::TABLES;
 use self::catalog::Table;
+use self::recovery::RestoreInput;
+use self::transfers::TransferInput;
 use crate::json::{Backend, JsonInput, JsonResponse, Owner, RequestFailure, store_failure};
 use crate::space::MANAGEMENT;
 use crate::store::{Store, StoreError, Transaction, internal};
@@ -45,7 +58,7 @@ const LARGE_REQUESTS: usize = 12;
 const UNKNOWN_OPERATION: &str = concat!(
     r#"{"__type":"com.amazon.coral.service#UnknownOperationException","#,
     r#""message":"Hearth's DynamoDB does not have this operation. "#,
-    r#"It has no backups, exports, imports or global tables."}"#,
+    r#"It has no global tables, bulk operations or vector search."}"#,
 );
 
 /// The reason why a request fails.
@@ -79,7 +92,7 @@ fn no_space(error: crate::space::SpaceError) -> DynamoError {
 pub(crate) struct Tables {
     store: Store,
     large_requests: Slots,
-    /// Notified when an index must be built, or rows must be deleted.
+    /// Notified when an index must be built, or rows must be copied or deleted.
     has_changes: Notify,
     scope: ArnScope,
     node_env: NodeEnv,
@@ -134,6 +147,11 @@ impl Request {
             }
             table => Ok(table),
         }
+    }
+
+    /// Finds a table whose items a request may use.
+    fn find_active_table(&self, tx: &Transaction<'_>, name: &str) -> Result<Option<Table>> {
+        Ok(self.find_table(tx, name)?.filter(|table| !table.is_filling))
     }
 
     fn check_space(&self, owner: &str, bytes: u64) -> Result<()> {
@@ -210,6 +228,59 @@ impl Operation {
             }
             "ListStreams" => Self::Read(handler(decode_unmodeled(members)?, streams::list)),
             "GetRecords" => Self::GetRecords(decode_unmodeled(members)?),
+            _ => return Self::parse_recovery(name, members),
+        }))
+    }
+
+    /// Decodes a request on backups, restores, exports or imports.
+    fn parse_recovery(name: &str, members: &Map<String, Value>) -> Result<Option<Self>> {
+        fn restore<I: Input>(members: &Map<String, Value>) -> Result<RestoreInput<I>> {
+            let (all, target) = (decode_members(members)?, decode_unmodeled(members)?);
+            Ok(RestoreInput { all, target })
+        }
+
+        Ok(Some(match name {
+            "CreateBackup" => Self::Change(handler(decode_members(members)?, backups::create)),
+            "DeleteBackup" => Self::Change(handler(decode_members(members)?, backups::delete)),
+            "DescribeBackup" => Self::Read(handler(decode_members(members)?, backups::describe)),
+            "ListBackups" => Self::Read(handler(decode_members(members)?, backups::list)),
+            "RestoreTableFromBackup" => Self::Change(handler(restore(members)?, backups::restore)),
+
+            "DescribeContinuousBackups" => {
+                Self::Read(handler(decode_members(members)?, recovery::describe))
+            }
+            "RestoreTableToPointInTime" => {
+                Self::Change(handler(restore(members)?, recovery::restore))
+            }
+            "UpdateContinuousBackups" => {
+                Self::Change(handler(decode_members(members)?, recovery::update))
+            }
+
+            "DescribeExport" => Self::Read(handler(
+                decode_members(members)?,
+                transfers::describe_export,
+            )),
+            "DescribeImport" => Self::Read(handler(
+                decode_members(members)?,
+                transfers::describe_import,
+            )),
+            "ExportTableToPointInTime" => {
+                Self::Write(handler(TransferInput::decode(members)?, transfers::export))
+            }
+            "ImportTable" => {
+                Self::Write(handler(TransferInput::decode(members)?, transfers::import))
+            }
+            "ListExports" => Self::Read(handler(decode_members(members)?, transfers::list_exports)),
+            "ListImports" => Self::Read(handler(decode_members(members)?, transfers::list_imports)),
+
+            Claim::OPERATION => Self::Write(handler(decode_unmodeled(members)?, transfers::claim)),
+            Purge::OPERATION => Self::Change(handler(decode_unmodeled(members)?, backups::purge)),
+            ReadLines::OPERATION => {
+                Self::Read(handler(decode_unmodeled(members)?, transfers::read_lines))
+            }
+            Update::OPERATION => {
+                Self::Write(handler(decode_unmodeled(members)?, transfers::update))
+            }
             _ => return Ok(None),
         }))
     }

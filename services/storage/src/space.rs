@@ -66,7 +66,7 @@ struct Ledger {
     /// The reserved bytes that the file system does not know yet.
     unwritten: u64,
     /// The quotas, as the last request for each account had them.
-    quotas: BTreeMap<String, u64>,
+    quotas: BTreeMap<String, Option<u64>>,
 }
 
 impl Ledger {
@@ -81,7 +81,7 @@ impl Ledger {
         let all = [&self.stored, &self.reserved].into_iter();
         let used: u64 = all.filter_map(|accounts| accounts.get(owner)).sum();
         let used = used.saturating_add(bytes);
-        if let Some(&quota) = self.quotas.get(owner)
+        if let Some(&Some(quota)) = self.quotas.get(owner)
             && has_quota
             && used > quota
         {
@@ -149,11 +149,23 @@ impl Space {
     }
 
     pub(crate) fn set_quota(&self, owner: &str, quota: Option<u64>) {
-        let mut ledger = self.ledger();
-        match quota {
-            Some(quota) => ledger.quotas.insert(owner.to_owned(), quota),
-            None => ledger.quotas.remove(owner),
-        };
+        let quotas = &mut self.ledger().quotas;
+        match quotas.get_mut(owner) {
+            Some(known) => *known = quota,
+            None => drop(quotas.insert(owner.to_owned(), quota)),
+        }
+    }
+
+    /// Sets the quota of an account, unless this server has had a request for it.
+    pub(crate) fn assume_quota(&self, owner: &str, quota: Option<u64>) {
+        self.ledger()
+            .quotas
+            .entry(owner.to_owned())
+            .or_insert(quota);
+    }
+
+    pub(crate) fn quota(&self, owner: &str) -> Option<u64> {
+        self.ledger().quotas.get(owner).copied().flatten()
     }
 
     /// Whether a request asks for the usage of all accounts.

@@ -8,12 +8,7 @@ from botocore.exceptions import ClientError
 from support.harness import ROLE, Cluster, invoke, run_hearth
 from support.stacks import Services, Stack
 
-RECOVERY = "AWS::DynamoDB::Table.PointInTimeRecoverySpecification"
-KEY = {
-    "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
-    "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
-    "BillingMode": "PAY_PER_REQUEST",
-}
+REPLICATION = "AWS::S3::Bucket.ReplicationConfiguration"
 
 
 def resource(kind, **properties):
@@ -24,10 +19,9 @@ def ref(name):
     return {"Ref": name}
 
 
-def table(is_enabled):
-    return resource(
-        "DynamoDB::Table", **KEY, PointInTimeRecoverySpecification={"PointInTimeRecoveryEnabled": is_enabled}
-    )
+def replicated_bucket():
+    rule = {"Status": "Enabled", "Destination": {"Bucket": "arn:aws:s3:::copies"}}
+    return resource("S3::Bucket", ReplicationConfiguration={"Role": ROLE, "Rules": [rule]})
 
 
 def application(domain):
@@ -44,7 +38,7 @@ def application(domain):
             "Certificate": resource("CertificateManager::Certificate", DomainName=domain),
             "Zone": resource("Route53::HostedZone", Name="example.com"),
             "Record": resource("Route53::RecordSet", Name=domain, Type="A", HostedZoneId=ref("Zone")),
-            "Table": table(True),
+            "Bucket": replicated_bucket(),
             "Group": resource("EC2::SecurityGroup", GroupDescription="real", VpcId=ref("Vpc")),
             "Domain": resource(
                 "ApiGatewayV2::DomainName",
@@ -75,7 +69,7 @@ REAL = {"Group", "Domain", "Function"}
 
 @pytest.fixture(scope="module")
 def listed(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("listed"), extra=["--placeholders", f"preset,{RECOVERY}"]) as cluster:
+    with Cluster(tmp_path_factory.mktemp("listed"), extra=["--placeholders", f"preset,{REPLICATION}"]) as cluster:
         yield Services(cluster)
 
 
@@ -106,7 +100,7 @@ def test_the_rejection_of_a_type_names_the_option(cluster, name, kind, entry):
 
 
 def test_one_rejection_names_all_entries_that_a_template_needs(cluster, name):
-    with pytest.raises(ClientError, match=f"`hearth up --placeholders {RECOVERY},preset`"):
+    with pytest.raises(ClientError, match=f"`hearth up --placeholders {REPLICATION},preset`"):
         Stack(Services(cluster), name).deploy(application("one.example.com"))
 
 
@@ -119,45 +113,17 @@ def test_the_preset_has_no_protection(listed, name):
     assert "--placeholders AWS::EC2::VPCEndpoint.PolicyDocument" in stack.failures()[0]
 
 
-def test_a_stack_cannot_turn_recovery_on_without_the_entry(cluster, name):
+def test_a_stack_cannot_add_a_protection_without_the_entry(cluster, name):
     stack = Stack(Services(cluster), name)
-    stack.expect({"Resources": {"Table": table(False)}}, "CREATE_COMPLETE")
-    replica = {"Region": "us-east-1", "PointInTimeRecoverySpecification": {"PointInTimeRecoveryEnabled": True}}
-    shared = resource("DynamoDB::GlobalTable", **KEY, Replicas=[replica])
-    for resources in {"Table": table(True)}, {"Table": table(False), "Global": shared}:
-        stack.expect({"Resources": resources}, "UPDATE_ROLLBACK_COMPLETE")
-        assert "--placeholders AWS::DynamoDB::" in stack.failures()[0]
-
-
-def test_the_api_reports_recovery_only_with_the_entry(cluster, listed, name):
-    def update(client, is_enabled):
-        setting = {"PointInTimeRecoveryEnabled": is_enabled}
-        client.update_continuous_backups(TableName=name, PointInTimeRecoverySpecification=setting)
-
-    def status(client):
-        backups = client.describe_continuous_backups(TableName=name)["ContinuousBackupsDescription"]
-        return backups["PointInTimeRecoveryDescription"]["PointInTimeRecoveryStatus"]
-
-    strict, lenient = cluster.client(service="dynamodb"), listed("dynamodb")
-    for client in strict, lenient:
-        with pytest.raises(ClientError, match="TableNotFoundException"):
-            status(client)
-        client.create_table(TableName=name, **KEY)
-        update(client, False)
-    with pytest.raises(ClientError, match=f"--placeholders {RECOVERY}"):
-        update(strict, True)
-    update(lenient, True)
-    assert (status(strict), status(lenient)) == ("DISABLED", "ENABLED")
-    lenient.delete_table(TableName=name)
-    lenient.get_waiter("table_not_exists").wait(TableName=name, WaiterConfig={"Delay": 0.1, "MaxAttempts": 600})
-    lenient.create_table(TableName=name, **KEY)
-    assert status(lenient) == "DISABLED"
+    stack.expect({"Resources": {"Bucket": resource("S3::Bucket")}}, "CREATE_COMPLETE")
+    stack.expect({"Resources": {"Bucket": replicated_bucket()}}, "UPDATE_ROLLBACK_COMPLETE")
+    assert f"--placeholders {REPLICATION}" in stack.failures()[0]
 
 
 def test_check_shows_each_placeholder(tmp_path):
     template = application("one.example.com")
     (tmp_path / "t.json").write_text(json.dumps(template))
-    for options, verdict, code in ([], "rejected", 1), (["--placeholders", f"preset,{RECOVERY}"], "placeholder", 0):
+    for options, verdict, code in ([], "rejected", 1), (["--placeholders", f"preset,{REPLICATION}"], "placeholder", 0):
         done = run_hearth("check", "--json", *options, tmp_path / "t.json", check=False)
         found = {(finding["resource"], finding["verdict"]) for finding in map(json.loads, done.stdout.splitlines())}
         assert (done.returncode, found) == (code, {(name, verdict) for name in set(template["Resources"]) - REAL})

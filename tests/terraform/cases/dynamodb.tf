@@ -54,7 +54,8 @@ resource "aws_dynamodb_table" "full" {
     projection_type = "KEYS_ONLY"
   }
   point_in_time_recovery {
-    enabled = false
+    enabled                 = true
+    recovery_period_in_days = local.updated ? 7 : 35
   }
   server_side_encryption {
     enabled     = true
@@ -184,6 +185,56 @@ data "aws_dynamodb_tables" "full" {
     postcondition {
       condition     = contains(self.names, "minimal")
       error_message = "unexpected value"
+    }
+  }
+}
+
+# not imported: restore_source_name restore_to_latest_time
+resource "aws_dynamodb_table" "restored" {
+  name                   = "restored"
+  restore_source_name    = aws_dynamodb_table.full.name
+  restore_to_latest_time = true
+  lifecycle {
+    ignore_changes = all
+  }
+}
+
+resource "aws_s3_bucket" "exports" {
+  bucket        = "table-exports"
+  force_destroy = true
+}
+
+resource "aws_dynamodb_table_export" "full" {
+  table_arn = aws_dynamodb_table.full.arn
+  s3_bucket = aws_s3_bucket.exports.id
+  s3_prefix = "full"
+}
+
+# not imported: import_table
+resource "aws_dynamodb_table" "imported" {
+  name         = "imported"
+  hash_key     = "pk"
+  billing_mode = "PAY_PER_REQUEST"
+  attribute {
+    name = "pk"
+    type = "S"
+  }
+  import_table {
+    input_format           = "DYNAMODB_JSON"
+    input_compression_type = "GZIP"
+    s3_bucket_source {
+      bucket     = aws_s3_bucket.exports.id
+      key_prefix = "${dirname(aws_dynamodb_table_export.full.manifest_files_s3_key)}/data/"
+    }
+  }
+}
+
+data "aws_dynamodb_backups" "full" {
+  table_name = aws_dynamodb_table.full.name
+  lifecycle {
+    postcondition {
+      condition     = try(length(self.backup_summaries), 0) == 0
+      error_message = "A new table has no backups."
     }
   }
 }

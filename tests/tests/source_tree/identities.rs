@@ -32,6 +32,8 @@ const PRIVILEGED: [(&str, &[&str]); 8] = [
             "services/stepfunctions/src/integrations/mod.rs",
             // A message move task checks that its caller still has the permissions.
             "services/sqs/src/moves.rs",
+            // The export or import of a table uses S3 as the caller who started it.
+            "services/storage-proxy/src/transfers/mod.rs",
         ],
     ),
     // Untyped calls are allowed only in CloudFormation resource types, which forward a

@@ -1,12 +1,14 @@
 //! The definition of a table, and the operations on it.
-//! `create` and `update` validate and apply their requests, and `describe` shows the result.
+//! `create`, `update` and `restore` validate and apply their requests, and `describe` shows the result.
 
 mod create;
 mod describe;
+mod restore;
 mod update;
 
 use std::collections::BTreeMap;
 
+pub use self::restore::RestoreTarget;
 use crate::error::{invalid, invalid_parameter};
 use crate::keys::{KeyAttribute, KeySchema};
 use crate::model::{

@@ -1,6 +1,8 @@
-//! The work that no request waits for: building indexes, deleting the rows of deleted tables, and
-//! expiry. Each step is a small transaction, so any server can continue where another one stopped.
+//! The work that no request waits for: building indexes, copying snapshots, deleting the rows of
+//! deleted tables, and expiry. Each step is a small transaction, so any server can continue where
+//! another one stopped.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,10 +11,12 @@ use hearth_dynamodb::keys::Range;
 use tracing::warn;
 
 use super::catalog::{Table, lock_name};
+use super::history::{self, SnapshotPage};
 use super::items::item_lock;
+use super::jobs::{self, CopyStep, Job, Work};
 use super::rows::{self, OldItem, PageLimits, Writer};
 use super::streams::{self, Origin};
-use super::{Result, Tables, idempotency, no_space};
+use super::{Result, Tables, backups, idempotency, no_space};
 use crate::space::Space;
 use crate::store::{BACKGROUND, Lock, StoreError, Transaction, params};
 
@@ -70,13 +74,24 @@ pub(super) fn build(
     Ok(())
 }
 
-/// Deletes some rows of a deleted table or index. Returns whether there may be more.
+/// Returns a deleted container that no job reads.
+fn next_garbage(tx: &Transaction<'_>) -> Result<Option<i64>, StoreError> {
+    let sql = "SELECT container FROM dynamodb_garbage
+        WHERE (SELECT id FROM dynamodb_jobs WHERE source = container LIMIT 1) IS NULL
+            AND (SELECT id FROM dynamodb_jobs WHERE history = container LIMIT 1) IS NULL
+        ORDER BY container LIMIT 1";
+    Ok(tx.first(sql, params![])?.map(|(container,)| container))
+}
+
+/// Deletes some rows of a deleted container. Returns whether there may be more.
 fn collect_garbage(tx: &Transaction<'_>) -> Result<bool, StoreError> {
     tx.lock([Lock::exclusive("dynamodb garbage")]);
-    let sql = "SELECT container FROM dynamodb_garbage ORDER BY container LIMIT 1";
-    let Some((container,)) = tx.first::<(i64,)>(sql, params![])? else {
+    let Some(container) = next_garbage(tx)? else {
         return Ok(false);
     };
+    if history::delete_oldest(tx, container, u64::MAX)?.0 > 0 {
+        return Ok(true);
+    }
     for (table, key) in [("dynamodb_items", "position"), ("dynamodb_records", "id")] {
         let sql = format!(
             "DELETE FROM {table} WHERE container = $1 AND {key} <= (SELECT {key} FROM
@@ -127,19 +142,64 @@ fn expire_items(tx: &Transaction<'_>, name: &str, unix_ms: u64) -> Result<bool> 
     }
     tx.lock(positions.iter().map(|position| item_lock(table, position)));
     let positions: Vec<&[u8]> = positions.iter().map(Vec::as_slice).collect();
-    let (mut writer, is_expiry) = (Writer::new(tx, table), true);
+    let mut writer = Writer::new(tx, table);
+    let origin = Origin {
+        is_expiry: true,
+        ..Origin::client(unix_ms)
+    };
     for (position, item) in rows::get(tx, table, &positions)? {
         // A client may have changed the item before it was locked.
         let entry = keys.index_position(item.attributes()?, &position);
         if entry.is_some_and(|entry| expired.contains(&entry)) {
-            let origin = Origin { unix_ms, is_expiry };
             writer.replace(&position, Some(&OldItem::Whole(item)), None, origin)?;
         }
     }
     Ok(is_cut)
 }
 
+/// Ends the history that a table has had only for a job.
+fn release_history(tx: &Transaction<'_>, name: &str) -> Result<bool> {
+    Table::lock(tx, name);
+    if let Some(mut table) = Table::find(tx, name)? {
+        history::release(tx, &mut table)?;
+        table.save(tx)?;
+    }
+    Ok(false)
+}
+
 impl Tables {
+    /// Copies the next page of a job.
+    pub(super) async fn copy_page(&self, id: i64, limits: PageLimits) -> Result<()> {
+        let read = self.store.read(BACKGROUND, move |tx| {
+            let Some(Job {
+                source,
+                work: Work::Copy { start, steps, .. },
+                ..
+            }) = Job::find(tx, id)?
+            else {
+                return Ok::<_, StoreError>(None);
+            };
+            let page = match source {
+                Some(snapshot) => snapshot.page(tx, &start, limits)?,
+                None => SnapshotPage {
+                    entries: Vec::new(),
+                    next: None,
+                },
+            };
+            Ok(Some(CopyStep {
+                job: id,
+                number: steps,
+                page,
+            }))
+        });
+        if let Some(step) = read.await? {
+            let space = self.store.space().clone();
+            self.step(move |tx| step.write(tx, &space).map(|()| true))
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Runs a step, and then pauses for as long as it took, to leave the database to requests.
     async fn step(
         &self,
@@ -156,29 +216,42 @@ impl Tables {
         Ok(has_more)
     }
 
-    /// Builds all indexes and deletes all garbage, a step of each in turn.
+    /// Builds all indexes, finishes all copies and deletes all garbage, a step of each in turn.
     pub(super) async fn finish_changes(&self) -> Result<()> {
-        let mut stalled = Vec::new();
+        let (mut stalled, mut stalled_copies) = (Vec::new(), Vec::new());
         let limits = if self.store.has_one_writer() {
             BUILT_BY_ONLY_WRITER
         } else {
             BUILT_AT_ONCE
         };
         loop {
-            let building = self.store.read(BACKGROUND, |tx| {
+            let now_ms = self.node_env.clock.unix_ms();
+            let pending = self.store.read(BACKGROUND, move |tx| {
                 let sql =
                     "SELECT name FROM dynamodb_tables WHERE is_building = 1 ORDER BY name LIMIT $1";
-                let garbage = "SELECT container FROM dynamodb_garbage ORDER BY container LIMIT 1";
-                let has_garbage = tx.first::<(i64,)>(garbage, params![])?.is_some();
                 Ok::<_, StoreError>((
                     tx.query::<(String,)>(sql, params![BUILDS_MAX])?,
-                    has_garbage,
+                    jobs::due(tx, false, now_ms)?,
+                    next_garbage(tx)?.is_some(),
                 ))
             });
-            let (mut building, has_garbage) = building.await?;
+            let (mut building, mut copies, has_garbage) = pending.await?;
             building.retain(|(name,)| !stalled.contains(name));
-            if building.is_empty() && !has_garbage {
+            copies.retain(|(id, _)| !stalled_copies.contains(id));
+            if building.is_empty() && copies.is_empty() && !has_garbage {
                 return Ok(());
+            }
+
+            // One copy of each account has a turn.
+            let mut owners = BTreeSet::new();
+            for (id, owner) in copies
+                .iter()
+                .filter(|(_, owner)| owners.insert(owner.clone()))
+            {
+                if let Err(error) = self.copy_page(*id, limits).await {
+                    warn!(%error, owner, "a restore or a backup of a table cannot continue now");
+                    stalled_copies.push(*id);
+                }
             }
             for (name,) in building {
                 let (own_name, space) = (name.clone(), self.store.space().clone());
@@ -216,9 +289,10 @@ impl Tables {
         Ok(())
     }
 
-    /// Deletes expired tokens, items and records.
+    /// Deletes expired tokens, backups, items and records.
     pub(super) async fn expire(&self) -> Result<()> {
         self.repeat(idempotency::expire).await?;
+        self.repeat(backups::expire).await?;
         let mut after = String::new();
         loop {
             let start = after.clone();
@@ -231,9 +305,14 @@ impl Tables {
             }
             for table in tables {
                 after.clone_from(&table.name);
+                if table.history.is_some() && table.recovery().is_none() {
+                    let name = table.name.clone();
+                    self.step(move |tx| release_history(tx, &name)).await?;
+                }
                 let expired = self.repeat(move |tx, now_ms| {
-                    Ok(expire_items(tx, &table.name, now_ms)?
-                        || streams::trim(tx, &table.name, now_ms)?)
+                    let has_items = expire_items(tx, &table.name, now_ms)?;
+                    let has_records = streams::trim(tx, &table.name, now_ms)?;
+                    Ok(history::trim(tx, &table.name, now_ms)? || has_items || has_records)
                 });
                 if let Err(error) = expired.await {
                     warn!(%error, table = after, "the expired data of a table cannot be deleted");
@@ -242,17 +321,20 @@ impl Tables {
         }
     }
 
+    /// Finishes the changes that requests start, forever.
+    pub(crate) async fn follow_changes(&self) {
+        let round = Duration::from_millis(ROUND_MS);
+        loop {
+            if let Err(error) = self.finish_changes().await {
+                warn!(%error, "the changes of DynamoDB's tables cannot be finished now");
+            }
+            // Harmless: after the timeout, this server continues the work of a lost one.
+            let _ = tokio::time::timeout(round, self.has_changes.notified()).await;
+        }
+    }
+
     pub(super) async fn work(self: Arc<Self>) {
         let round = Duration::from_millis(ROUND_MS);
-        let changes = async {
-            loop {
-                if let Err(error) = self.finish_changes().await {
-                    warn!(%error, "the changes of DynamoDB's tables cannot be finished now");
-                }
-                // Harmless: after the timeout, this server continues the work of a lost one.
-                let _ = tokio::time::timeout(round, self.has_changes.notified()).await;
-            }
-        };
         let expiry = async {
             loop {
                 tokio::time::sleep(round).await;
@@ -265,6 +347,6 @@ impl Tables {
                 }
             }
         };
-        tokio::join!(changes, expiry);
+        tokio::join!(self.follow_changes(), expiry);
     }
 }

@@ -9,7 +9,7 @@ use super::catalog::{Table, lock_name, reported};
 use super::idempotency::Token;
 use super::rows::{self, OldItem, Writer};
 use super::streams::Origin;
-use super::{Request, Result};
+use super::{Request, Result, history};
 use crate::space::BLOCK_BYTES;
 use crate::store::{Lock, Transaction, usage};
 
@@ -42,15 +42,26 @@ pub(super) fn execute(
         );
     }
 
-    // Deletions need no space, although they add records to a stream.
-    let mut added_bytes = BTreeMap::<&str, u64>::new();
     let runs = steps.chunk_by(|one, next| one.action.table == next.action.table);
-    for batch in runs.flat_map(|run| run.chunks(rows::BATCH_MAX)) {
+    let batches = runs.flat_map(|run| run.chunks(rows::BATCH_MAX));
+    let mut origin = Origin::client(request.now_ms);
+    for batch in batches
+        .clone()
+        .filter(|_| steps.len() > 1 && !input.is_read())
+    {
+        let positions: Vec<&[u8]> = batch.iter().map(|step| &step.position[..]).collect();
+        origin.earliest_us =
+            history::next_time(tx, table_of(&batch[0]), &positions, origin.earliest_us)?;
+    }
+
+    // Deletions need no space, although they add records to a stream and a history.
+    let mut added_bytes = BTreeMap::<&str, u64>::new();
+    for batch in batches {
         let table = table_of(&batch[0]);
         let mut found = read_items(tx, table, batch)?;
         for step in batch {
             let bytes = apply(
-                request,
+                origin,
                 tx,
                 &mut execution,
                 table,
@@ -92,7 +103,11 @@ fn find_tables<'a>(
     }
     let mut tables = BTreeMap::new();
     for (text, name) in names {
-        tables.extend(request.find_table(tx, &name)?.map(|table| (text, table)));
+        tables.extend(
+            request
+                .find_active_table(tx, &name)?
+                .map(|table| (text, table)),
+        );
     }
     Ok(tables)
 }
@@ -121,7 +136,7 @@ fn read_items(
 
 /// Evaluates a step and stores its change. Returns the bytes that it wrote, unless it is a deletion.
 fn apply<'a>(
-    request: &Request,
+    origin: Origin,
     tx: &Transaction<'_>,
     execution: &mut Execution<'a>,
     table: &Table,
@@ -135,12 +150,7 @@ fn apply<'a>(
         ItemChange::Delete => None,
     };
     let mut writer = Writer::new(tx, table);
-    writer.replace(
-        &step.position,
-        old.as_ref(),
-        new.as_ref(),
-        Origin::client(request.now_ms),
-    )?;
+    writer.replace(&step.position, old.as_ref(), new.as_ref(), origin)?;
 
     for (index, units) in &writer.index_units {
         execution.charge_index(step, index, *units);

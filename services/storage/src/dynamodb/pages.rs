@@ -17,7 +17,7 @@ pub(super) fn read(
     tx: &Transaction<'_>,
     search: &SearchRequest,
 ) -> Result<String> {
-    let table = request.find_table(tx, &request.table_key(&search.table)?)?;
+    let table = request.find_active_table(tx, &request.table_key(&search.table)?)?;
     let table = table.ok_or_else(RequestError::resource_not_found)?;
     let plan = search.plan(request.schema(&table))?;
     let container = plan.index.map_or(table.id, |index| index.id);

@@ -1,17 +1,17 @@
-//! Reads items from the store, and writes them together with their indexes, records and usage.
+//! Reads items from the store, and writes them together with their indexes, records, history and usage.
 
 use std::collections::BTreeMap;
 
 use hearth_dynamodb::keys::Range;
 use hearth_dynamodb::{Index, Item, StoredItem, index_write_units};
 
-use super::Result;
 use super::catalog::{Table, reported};
 use super::streams::{self, Origin};
+use super::{Result, history};
 use crate::store::{FromRow, Page, StoreError, ToValue as _, Transaction, params};
 
 /// The bytes that a row takes besides its position and its item.
-const ROW_BYTES: usize = 64;
+pub(super) const ROW_BYTES: usize = 64;
 /// The most positions in one statement. A connection prepares a statement for each number.
 pub(super) const BATCH_MAX: usize = 16;
 
@@ -22,7 +22,7 @@ pub(super) type Row = (Vec<u8>, usize, String);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ItemSizes {
     pub(super) on_aws: usize,
-    json: usize,
+    pub(super) json: usize,
 }
 
 /// The item that a write replaces, as far as it was read.
@@ -259,6 +259,9 @@ impl<'a, 't> Writer<'a, 't> {
             return Ok(());
         }
 
+        let old_sizes = old.map(OldItem::sizes);
+        self.written_bytes +=
+            history::append(self.tx, table, position, old_sizes, origin.earliest_us)?;
         if let Some(old) = old {
             self.count(table.id, position, old.sizes(), -1);
         }

@@ -91,13 +91,18 @@ pub(super) fn follow_definition(
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Origin {
     pub(super) unix_ms: u64,
+    /// The least time that the table's history may record for it.
+    pub(super) earliest_us: u64,
     pub(super) is_expiry: bool,
 }
 
 impl Origin {
     pub(super) fn client(unix_ms: u64) -> Self {
-        let is_expiry = false;
-        Self { unix_ms, is_expiry }
+        Self {
+            unix_ms,
+            earliest_us: unix_ms * 1_000 + 1,
+            is_expiry: false,
+        }
     }
 }
 
@@ -152,6 +157,15 @@ pub(super) fn trim(tx: &Transaction<'_>, name: &str, now_ms: u64) -> Result<bool
     let Some(table) = Table::find(tx, name)? else {
         return Ok(false);
     };
+    delete_oldest(tx, &table, now_ms)
+}
+
+/// Deletes some records that are too old at a time. Returns whether there may be more.
+pub(super) fn delete_oldest(
+    tx: &Transaction<'_>,
+    table: &Table,
+    now_ms: u64,
+) -> Result<bool, StoreError> {
     let sql = "SELECT id, created FROM dynamodb_records WHERE container = $1 ORDER BY id LIMIT $2";
     let oldest = tx.query::<(i64, u64)>(sql, params![table.id, DELETED_MAX])?;
     let expired = oldest

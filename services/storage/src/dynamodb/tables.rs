@@ -1,10 +1,11 @@
 //! The operations on tables. They change a table's definition, and its indexes and streams in the
 //! store follow that.
 
+use hearth_aws_protocol::Timestamp;
 use hearth_dynamodb::model::{
     CreateTableInput, DeleteTableInput, DescribeContributorInsightsInput,
     DescribeKinesisStreamingDestinationInput, DescribeTableInput, DescribeTimeToLiveInput,
-    ListTablesInput, ListTagsOfResourceInput, TableDescription, TagResourceInput,
+    ListTablesInput, ListTagsOfResourceInput, RestoreSummary, TableDescription, TagResourceInput,
     UntagResourceInput, UpdateTableInput, UpdateTimeToLiveInput,
 };
 use hearth_dynamodb::tables::{TableDefinition, split_arn};
@@ -12,7 +13,7 @@ use hearth_dynamodb::{Index, IndexKind, RequestError};
 use serde_json::json;
 
 use super::catalog::{Table, reported};
-use super::{Request, Result, background, invalid, streams};
+use super::{Request, Result, background, backups, invalid, streams};
 use crate::space::BLOCK_BYTES;
 use crate::store::{Lock, Transaction, params, usage};
 
@@ -24,17 +25,33 @@ pub(super) fn create(
     tx: &Transaction<'_>,
     input: &CreateTableInput,
 ) -> Result<String> {
-    let (name, owner) = (
-        request.table_name(&input.table_name)?,
-        request.owner.account(),
-    );
+    Table::lock(tx, request.table_name(&input.table_name)?);
+    let table = create_locked(request, tx, input)?;
+    Ok(json!({ "TableDescription": description(request, tx, &table, "CREATING")? }).to_string())
+}
+
+/// Creates a table whose name is locked.
+pub(super) fn create_locked(
+    request: &Request,
+    tx: &Transaction<'_>,
+    input: &CreateTableInput,
+) -> Result<Table> {
+    let name = request.table_name(&input.table_name)?;
     let new_id = || request.tables.node_env.random.uuid();
     let definition = TableDefinition::create(name, input.clone(), request.now_ms / 1_000, new_id)?;
-    Table::lock(tx, name);
     if request.find_table(tx, name)?.is_some() {
         return Err(RequestError::ResourceInUse(format!("Table already exists: {name}")).into());
     }
+    insert(request, tx, &definition)
+}
 
+/// Stores an empty table whose name is locked and free.
+pub(super) fn insert(
+    request: &Request,
+    tx: &Transaction<'_>,
+    definition: &TableDefinition,
+) -> Result<Table> {
+    let owner = request.owner.account();
     tx.lock([Lock::exclusive(format!("dynamodb account/{owner}"))]);
     let sql = "SELECT count(*) FROM dynamodb_tables WHERE owner = $1";
     if tx.first::<(u64,)>(sql, params![owner])? >= Some((TABLES_MAX,)) {
@@ -43,10 +60,10 @@ pub(super) fn create(
     }
     request.check_space(owner, BLOCK_BYTES)?;
 
-    let mut table = Table::new(tx.next_id()?, owner, &definition)?;
+    let mut table = Table::new(tx.next_id()?, owner, definition)?;
     tx.count(&table.stored(table.id), 0, BLOCK_BYTES.cast_signed());
-    save(request, tx, &mut table, &definition)?;
-    Ok(json!({ "TableDescription": description(request, tx, &table, "CREATING")? }).to_string())
+    save(request, tx, &mut table, definition)?;
+    Ok(table)
 }
 
 pub(super) fn update(
@@ -85,10 +102,12 @@ pub(super) fn delete(
         local_secondary_indexes: None,
         ..description(request, tx, &table, "DELETING")?
     };
-    for container in table.indexes.iter().map(|index| index.id).chain([table.id]) {
-        table.discard(tx, container)?;
+    table.delete(tx)?;
+    if table.recovery().is_some() {
+        backups::keep_deleted(request, tx, &table)?;
+    } else {
+        table.discard(tx, table.id)?;
     }
-    tx.execute("DELETE FROM dynamodb_tables WHERE name = $1", params![name])?;
     Ok(json!({ "TableDescription": description }).to_string())
 }
 
@@ -98,7 +117,12 @@ pub(super) fn describe(
     input: &DescribeTableInput,
 ) -> Result<String> {
     let table = existing(request, tx, &input.table_name)?;
-    Ok(json!({ "Table": description(request, tx, &table, "ACTIVE")? }).to_string())
+    let status = if table.is_filling {
+        "CREATING"
+    } else {
+        "ACTIVE"
+    };
+    Ok(json!({ "Table": description(request, tx, &table, status)? }).to_string())
 }
 
 pub(super) fn list(_: &Request, tx: &Transaction<'_>, input: &ListTablesInput) -> Result<String> {
@@ -249,6 +273,12 @@ fn change(
 ) -> Result<Table> {
     Table::lock(tx, name);
     let mut table = existing(request, tx, name)?;
+    if table.is_filling {
+        let text = format!(
+            "Attempt to change a resource which is still in use: Table is being created: {name}"
+        );
+        return Err(RequestError::ResourceInUse(text).into());
+    }
     let mut definition = table.definition()?;
     edit(&mut definition)?;
     save(request, tx, &mut table, &definition)?;
@@ -305,7 +335,7 @@ fn save(
 }
 
 /// Describes a table with what the store knows about it.
-fn description(
+pub(super) fn description(
     request: &Request,
     tx: &Transaction<'_>,
     table: &Table,
@@ -339,5 +369,11 @@ fn description(
         description.latest_stream_arn = Some(scope.stream_arn(&table.name, &stream.label()));
         description.latest_stream_label = Some(stream.label());
     }
+    description.restore_summary = table.origin.clone().map(|origin| RestoreSummary {
+        source_backup_arn: origin.backup_arn,
+        source_table_arn: Some(origin.table_arn),
+        restore_date_time: Timestamp::from_unix_ms(origin.at_ms),
+        restore_in_progress: Some(table.is_filling),
+    });
     Ok(description)
 }

@@ -1,6 +1,7 @@
 //! DynamoDB through its operations, on both engines.
 
 mod random;
+mod recovery;
 mod reference;
 
 use std::collections::BTreeMap;
@@ -701,7 +702,7 @@ async fn invalid_requests_have_errors_of_dynamodb() {
             json!({ "ShardIterator": "e30=" }),
             "Validation",
         ),
-        ("ListBackups", json!({}), "UnknownOperation"),
+        ("ListGlobalTables", json!({}), "UnknownOperation"),
     ] {
         let error = server.send(operation, &input).await.unwrap_err();
         assert!(
