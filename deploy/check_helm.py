@@ -294,7 +294,7 @@ RESERVED = {
     "controller": "worker_labels peers workers.lease",
     "worker": "runtimes_dir memory_mib lease drain_timeout labels network.cluster_domain",
     "gateway": "auth access_key_id secret_access_key shutdown_timeout domain trusted_proxies client_tls storage.address"
-    " storage.token plain_http client_ca_file",
+    " storage.token plain_http client_ca_file inspection",
     "storage": "postgres.url postgres.url_file postgres.data_dir objects",
 }
 JSON_TYPES = {str: "string", bool: "boolean", int: "integer", float: "number", list: "array", dict: "object"}

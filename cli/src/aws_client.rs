@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
+use bytes::Bytes;
 use hearth_aws_protocol::sigv4::{self, SecretKey, Signer};
 use hearth_node::NodeEnv;
 use http::header::HOST;
-use http::{Method, Request, StatusCode};
+use http::{HeaderMap, Method, Request, StatusCode};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use time::OffsetDateTime;
@@ -59,6 +60,10 @@ impl AwsClient {
         &self.connection.url
     }
 
+    pub(crate) fn region(&self) -> &str {
+        &self.region
+    }
+
     /// Signs for the cluster's region, which the requests to regional services need.
     pub(crate) fn in_cluster_region(mut self) -> Self {
         self.region.clone_from(&self.connection.info.region);
@@ -106,12 +111,27 @@ impl AwsClient {
         read(self.send(service, request.body(body)?).await?).await
     }
 
+    /// Sends a request with any headers and body.
+    pub(crate) async fn send_to(
+        &self,
+        service: &str,
+        method: Method,
+        path: &str,
+        headers: HeaderMap,
+        body: Bytes,
+    ) -> anyhow::Result<reqwest::Response> {
+        let uri = format!("{}{path}", self.connection.origin);
+        let mut request = Request::builder().method(method).uri(uri).body(body)?;
+        *request.headers_mut() = headers;
+        self.send(service, request).await
+    }
+
     async fn send(
         &self,
         service: &str,
-        request: Request<String>,
+        request: Request<impl Into<Bytes>>,
     ) -> anyhow::Result<reqwest::Response> {
-        let (mut parts, body) = request.into_parts();
+        let (mut parts, body) = request.map(Into::<Bytes>::into).into_parts();
         parts.headers.insert(HOST, self.connection.host.clone());
         if service == "s3" {
             let digest = hex::encode(Sha256::digest(&body));
@@ -126,7 +146,7 @@ impl AwsClient {
         };
         let now_s = i64::try_from(self.node_env.clock.unix_ms() / 1_000)?;
         let now = OffsetDateTime::from_unix_timestamp(now_s)?;
-        sigv4::sign(&mut parts, body.as_bytes(), signer, now)?;
+        sigv4::sign(&mut parts, &body, signer, now)?;
         let mut request = reqwest::Request::try_from(Request::from_parts(parts, body))?;
         *request.timeout_mut() = Some(TIMEOUT);
         let response = self.connection.http.execute(request).await;

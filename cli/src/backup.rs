@@ -2,6 +2,7 @@
 //! progress. The controller crate defines the layout of the file.
 
 pub(crate) mod report;
+mod resource;
 mod unpack;
 
 use std::io::Write as _;
@@ -282,6 +283,9 @@ async fn leader(at: &MembersArgs) -> anyhow::Result<(String, members::Channel)> 
 
 pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     let node_env = NodeEnv::system();
+    if args.resource.target.is_some() {
+        return Box::pin(resource::restore(&args.file, args.resource)).await;
+    }
     if let Some(config) = &args.config {
         return unpack::restore_configured(&args.file, config, args.dry_run).await;
     }
@@ -340,6 +344,9 @@ pub(crate) async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     // controller` instead, so the file is not written.
     if args.addr.is_none() {
         write_format(&data_dir)?;
+        if args.inspect {
+            write_atomic(&data_dir.join(up::INSPECTION_FILE), b"", 0o600)?;
+        }
         let bytes = serde_json::to_vec_pretty(&cluster).context("encoding cluster.json")?;
         write_atomic(&data_dir.join("cluster.json"), &bytes, 0o644)
             .context("writing cluster.json")?;
@@ -417,6 +424,11 @@ fn advice(
             "copy master.key of the old cluster to {dir}: the backup is decrypted with it\n\
              then start it with:  hearth up --data-dir {dir}\n"
         ));
+        text.push_str(if args.inspect {
+            "it starts for inspection, and runs no timers, triggers, workflows or deliveries\n"
+        } else {
+            "it then runs its timers, triggers, workflows and deliveries; to only look at it, add --inspect\n"
+        });
     } else {
         let id = &restored.cluster_id;
         let ca = if args.same_cluster {

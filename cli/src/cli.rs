@@ -162,7 +162,7 @@ pub(crate) enum Command {
     },
     /// Write all durable state of a running cluster to a file, or check a backup.
     Backup(BackupArgs),
-    /// Create the data directory of a new cluster from a backup.
+    /// Restore a backup as a new cluster, or one of its tables or buckets into a running cluster.
     Restore(RestoreArgs),
     /// Take a node out of service after its current work; --undo reverses this.
     Drain(DrainArgs),
@@ -537,13 +537,52 @@ pub(crate) enum BackupCommand {
     },
 }
 
+const RESTORE_EXAMPLES: &str = "\
+Examples:
+  hearth restore hearth.tar --table orders --as orders-restored     one table, into the running cluster
+  hearth restore hearth.tar --bucket invoices --as invoices-restored  one bucket
+  hearth restore hearth.tar --data-dir /srv/copy --inspect          everything, to look at
+  hearth restore hearth.tar --data-dir /srv/restored                everything, to replace a cluster";
+
+/// The options for restoring one table or bucket.
 #[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "One table or bucket")]
+pub(crate) struct ResourceArgs {
+    /// Name of the table in the backup.
+    #[arg(long, value_name = "NAME", group = "source", requires = "target")]
+    pub(crate) table: Option<String>,
+    /// Name of the bucket in the backup. The current version of each object is restored.
+    #[arg(long, value_name = "NAME", group = "source", requires = "target")]
+    pub(crate) bucket: Option<String>,
+    /// Name of the new table or bucket. It is created in the account of your credentials.
+    #[arg(
+        long = "as",
+        value_name = "NAME",
+        requires = "source",
+        conflicts_with_all = ["data_dir", "config", "dry_run", "same_cluster", "addr", "account_id", "inspect"]
+    )]
+    pub(crate) target: Option<String>,
+    /// Id of the account that had the table. [default: the management account]
+    #[arg(long, value_name = "ID", requires = "table")]
+    pub(crate) account: Option<hearth_core::ids::AccountId>,
+    /// File with the master key, which decrypts the objects. [default: HEARTH_MASTER_KEY, then
+    /// /etc/hearth/secrets, then master.key of `hearth up`]
+    #[arg(long, value_name = "FILE", requires = "bucket")]
+    pub(crate) secrets: Option<PathBuf>,
+    /// Address or URL of a gateway. [default: AWS_ENDPOINT_URL, then the cluster of `hearth context
+    /// show`, then 127.0.0.1:9100]
+    #[arg(long, value_name = "HOST:PORT", requires = "target")]
+    pub(crate) gateway: Option<String>,
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = RESTORE_EXAMPLES)]
 pub(crate) struct RestoreArgs {
     /// File of the backup, s3://BUCKET/KEY, or s3://BUCKET/PREFIX/ for the newest scheduled backup.
     /// AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY give access to the bucket.
     pub(crate) file: PathBuf,
     /// Data directory to create. It must be empty if it exists.
-    #[arg(long, required_unless_present_any = ["dry_run", "config"])]
+    #[arg(long, required_unless_present_any = ["dry_run", "config", "source"])]
     pub(crate) data_dir: Option<PathBuf>,
     /// Restore into the data directory that this controller configuration names. The file must set
     /// `advertise`, and HEARTH_MASTER_KEY must have the master key. The storage is not restored.
@@ -565,6 +604,12 @@ pub(crate) struct RestoreArgs {
     /// Account of the root credentials of `hearth up`. [default: the backup's account]
     #[arg(long)]
     pub(crate) account_id: Option<String>,
+    /// Make `hearth up` start the restored cluster only for inspection: it serves requests, but runs
+    /// no timers, triggers, workflows or deliveries.
+    #[arg(long, conflicts_with_all = ["config", "addr", "dry_run"])]
+    pub(crate) inspect: bool,
+    #[command(flatten)]
+    pub(crate) resource: ResourceArgs,
 }
 
 #[derive(Clone, Debug, Args)]

@@ -98,7 +98,7 @@ impl App {
         account: &AccountId,
         call: BackgroundCall,
     ) -> Result<Admission, Duration> {
-        if !self.services.mirror.is_account_active(account) {
+        if self.options.inspection || !self.services.mirror.is_account_active(account) {
             return Err(SUSPENDED_DELAY);
         }
         if let Some(rate) = self.request_rate(account) {

@@ -238,11 +238,10 @@ pub async fn start(options: Options, node_env: NodeEnv) -> Result<Gateway, Start
     routing.follow(address, endpoint.info.clone(), &health, &shutdown);
     development::follow(&options, &routing, &shutdown);
     support::connect(&app);
-    services::start_background_work(&app, &shutdown);
     let (limit, grace) = (options.shutdown_timeout.0, options.drain_grace.0);
     let drain = routing.drain;
     let (serving, served) = (CancellationToken::new(), CancellationToken::new());
-    let worked = app.lambda.events.run(&serving, limit, &shutdown);
+    let worked = services::start_background_work(&app, &serving, &shutdown);
     let ending = services::flush_usage(Arc::clone(&app));
     let handing_over = services::hand_over_jobs(Arc::clone(&app), serving.clone());
     let server = http::server::run(app, grpc, ports.listeners, serving.clone());

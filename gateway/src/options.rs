@@ -117,6 +117,8 @@ pub struct Options {
     pub build_public_layers: bool,
     /// The directory of `hearth dev` and `hearth debug`. `hearth up` sets it. Default none.
     pub development_dir: Option<PathBuf>,
+    /// Whether the gateway only serves requests, and does no background work. Default false.
+    pub inspection: bool,
     /// Whether requests to function URLs need `lambda:InvokeFunction` as well as
     /// `lambda:InvokeFunctionUrl`.
     pub url_needs_invoke: bool,
@@ -229,6 +231,7 @@ impl Default for Options {
             url_domain: String::new(),
             build_public_layers: true,
             development_dir: None,
+            inspection: false,
             runtime_substitutes: hearth_core::runtime::RuntimeSubstitutes::default(),
             placeholders: Vec::new(),
             url_needs_invoke: false,
@@ -327,6 +330,8 @@ build_public_layers = true
 placeholders = []
 # The directory of `hearth dev` and `hearth debug`. `hearth up` sets it.
 # development_dir = "/var/lib/hearth/cluster/development"
+# Whether the gateway only serves requests, and runs no timers, triggers, workflows or deliveries. `hearth up --inspect` sets it. Default false.
+inspection = false
 # Whether a request to a function URL needs the permission lambda:InvokeFunction as well as lambda:InvokeFunctionUrl, as AWS
 # requires for URLs created since October 2025. Default false.
 url_needs_invoke = false

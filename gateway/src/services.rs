@@ -289,9 +289,16 @@ pub(crate) enum ServiceNameSource {
     InForm,
 }
 
-/// Starts the services' background work. It starts once the mirror is complete, and stops with the
-/// gateway.
-pub(crate) fn start_background_work(app: &Arc<App>, shutdown: &Shutdown) {
+/// Starts all work that no request waits for. It starts once the mirror is complete, and stops with
+/// the gateway. The result is cancelled when the last event has finished after `serving`.
+pub(crate) fn start_background_work(
+    app: &Arc<App>,
+    serving: &CancellationToken,
+    shutdown: &Shutdown,
+) -> CancellationToken {
+    if app.options.inspection {
+        return serving.clone();
+    }
     let spawn = |name, work: BoxFuture<'static, ()>| {
         let (catalog, token) = (Arc::clone(&app.functions.catalog), shutdown.token());
         let working = async move {
@@ -318,6 +325,9 @@ pub(crate) fn start_background_work(app: &Arc<App>, shutdown: &Shutdown) {
         let cx = platform::background_context(app, app.auth.root().clone());
         spawn(name, work(cx));
     }
+    app.lambda
+        .events
+        .run(serving, app.options.shutdown_timeout.0, shutdown)
 }
 
 /// Starts the export of sampled records, if the operator has a collector.

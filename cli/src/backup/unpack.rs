@@ -105,7 +105,7 @@ impl VerifiedBackup {
         id.await?.with_context(|| self.source.to_string())
     }
 
-    async fn storage_part(&self) -> anyhow::Result<Option<BufReader<BlockingReader>>> {
+    pub(super) async fn storage_part(&self) -> anyhow::Result<Option<BufReader<BlockingReader>>> {
         if self.manifest.storage_scope().is_none() {
             return Ok(None);
         }
@@ -118,7 +118,7 @@ impl VerifiedBackup {
 }
 
 /// Lets a blocking thread read a stream.
-struct BlockingReader {
+pub(super) struct BlockingReader {
     chunks: BoxStream<'static, io::Result<Bytes>>,
     chunk: Bytes,
     runtime: Handle,

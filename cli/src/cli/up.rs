@@ -85,6 +85,13 @@ pub(crate) struct UpArgs {
     /// previous start]
     #[arg(long, value_name = "ACCOUNT")]
     pub(crate) account_id: Option<String>,
+    /// Start a restored backup only to look at it: serve requests, but run no timers, triggers,
+    /// workflows or deliveries, and let no data expire. The cluster keeps this until --resume.
+    #[arg(long)]
+    pub(crate) inspect: bool,
+    /// Run all background work again, after an earlier start or restore with --inspect.
+    #[arg(long, conflicts_with = "inspect")]
+    pub(crate) resume: bool,
     /// Show the log with this filter, for example `info` or `hearth_worker=debug`. [default: info;
     /// on a terminal progress is shown instead, and the log is in the data directory]
     #[arg(long, value_name = "FILTER")]

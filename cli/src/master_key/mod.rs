@@ -4,7 +4,7 @@
 mod rotation;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use hearth_aws_client::{EndpointOptions, Kms};
@@ -72,6 +72,32 @@ pub(crate) async fn load_or_create(data_dir: &Path, region: &str) -> anyhow::Res
     let text = text_of_up(data_dir)?;
     let key = Box::pin(from_text(&text, &variables, region)).await;
     key.with_context(named)
+}
+
+/// Returns the master key in `file`, which is like `/etc/hearth/secrets` or `master.key`. Without a
+/// file, it returns that of the environment, or of the cluster on this machine.
+pub(crate) async fn find(file: Option<PathBuf>, region: &str) -> anyhow::Result<MasterKey> {
+    if file.is_none() && environment().contains_key(MASTER_KEY_VAR) {
+        return from_env(region).await;
+    }
+    let data_dir = crate::variable("HEARTH_DATA_DIR");
+    let of_up = Path::new(data_dir.as_deref().unwrap_or(crate::cli::DEFAULT_DATA_DIR)).join(FILE);
+    let usual = [
+        crate::machine::config_path(hearth_controller::enrollment::SECRETS_FILE),
+        of_up,
+    ];
+    let file = file.or_else(|| usual.into_iter().find(|path| path.exists()));
+    let file =
+        file.context("the objects are encrypted: name the master key's file with --secrets, such as DATA_DIR/master.key of `hearth up`")?;
+
+    let named = || file.display().to_string();
+    let text = std::fs::read_to_string(&file).with_context(named)?;
+    let mut variables = environment();
+    variables.insert(MASTER_KEY_VAR.to_owned(), text.clone());
+    variables.extend(parse_variables(&text));
+    Box::pin(from_variables(&variables, region))
+        .await
+        .with_context(named)
 }
 
 /// Returns the master key in `variables`.

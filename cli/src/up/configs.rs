@@ -221,6 +221,7 @@ pub(crate) fn gateway(
     options.domain = args.domain.clone().unwrap_or_else(own_url);
     options.urls_follow_origin = args.domain.is_none();
     options.plain_http = !args.no_plain_http;
+    options.inspection |= args.inspect;
     if node.addr == first {
         options.client_ca_file = args.data_dir.join(crate::connection::CA_FILE);
     }

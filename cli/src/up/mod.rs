@@ -31,7 +31,7 @@ use self::plan::{ClusterPlan, ClusterSpec, PlannedNode};
 use self::ready::ReadinessReporter;
 pub(crate) use self::storage::serve as serve_storage;
 use self::supervise::{SupervisedKeys, SupervisedNode, Supervisor};
-use crate::cli::{AuthMode, UpArgs, UpTls};
+use crate::cli::{AuthMode, UpArgs, UpNetwork, UpTls};
 use crate::credentials;
 use crate::trust::ca::{CaDir, ensure_issued};
 
@@ -39,6 +39,8 @@ use crate::trust::ca::{CaDir, ensure_issued};
 const FUNCTION_PORTS: [u16; 4] = [3000, 5000, 8000, 8080];
 /// The file in the data directory that exists while plain HTTP is off.
 const NO_PLAIN_HTTP_FILE: &str = "no-plain-http";
+/// The file that marks a cluster that runs only for inspection.
+pub(crate) const INSPECTION_FILE: &str = "inspection";
 
 /// Runs the cluster until Ctrl-C or SIGTERM.
 pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
@@ -58,7 +60,7 @@ pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
     let data_dir = open_data_dir(&args.data_dir)?;
     let is_watched = screen::is_watched(&args);
     let telemetry = start_log(&args, is_watched)?;
-    remember_plain_http(&mut args).context("storing the choice of plain HTTP")?;
+    remember_restrictions(&mut args).context("storing the options")?;
     let known = args.data_dir.join("cluster.json").exists();
     let cluster = plan_cluster(&args, &node_env)?;
     check_free(&cluster, known, &node_env).await?;
@@ -113,16 +115,25 @@ pub(crate) async fn run(mut args: UpArgs) -> anyhow::Result<()> {
     outcome
 }
 
-/// Applies an earlier `--no-plain-http`, so that a start without the flag does not weaken the cluster.
-fn remember_plain_http(args: &mut UpArgs) -> std::io::Result<()> {
-    let marker = args.data_dir.join(NO_PLAIN_HTTP_FILE);
-    if args.no_plain_http {
-        return hearth_node::data_dir::write_atomic(&marker, b"", 0o600);
+/// Applies an earlier `--no-plain-http` or `--inspect`, so that a start without the flag does not lift
+/// its restriction.
+fn remember_restrictions(args: &mut UpArgs) -> std::io::Result<()> {
+    for (file, is_set, is_lifted) in [
+        (NO_PLAIN_HTTP_FILE, &mut args.no_plain_http, args.plain_http),
+        (INSPECTION_FILE, &mut args.inspect, args.resume),
+    ] {
+        let marker = args.data_dir.join(file);
+        if *is_set {
+            hearth_node::data_dir::write_atomic(&marker, b"", 0o600)?;
+        } else if is_lifted && marker.try_exists()? {
+            std::fs::remove_file(&marker)?;
+        }
+        *is_set = marker.try_exists()?;
     }
-    if args.plain_http && marker.try_exists()? {
-        std::fs::remove_file(&marker)?;
+    // Provisioned concurrency starts the code of functions without a request.
+    if args.inspect && args.network == UpNetwork::Auto {
+        args.network = UpNetwork::Isolated;
     }
-    args.no_plain_http = marker.try_exists()?;
     Ok(())
 }
 

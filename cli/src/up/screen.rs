@@ -110,6 +110,10 @@ pub(super) fn next_steps(announcement: &ReadinessReporter<'_>) -> String {
             own.join(" and ")
         );
     }
+    if args.inspect {
+        text += "\nINSPECTION: no timers, triggers, workflows, stacks or deliveries run. To start them, \
+                 stop the cluster, and run the same command with --resume.\n";
+    }
     if args.auth == AuthMode::Any {
         text += "\nWARNING: --auth any accepts every request, whatever its signature. \
                  Use it for development only.\n";

@@ -90,6 +90,7 @@ pub(super) async fn start(
         account: cluster.account_id.clone(),
         sealing_keys: cluster_key.storage_keys(KeyPurpose::Objects),
         port: 0,
+        is_inspected: options.inspection,
         token: token.clone(),
     };
     let stop = supervisor.stop.clone();

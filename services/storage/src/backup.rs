@@ -1,6 +1,6 @@
 //! Backups of a store. They have rows instead of an engine's files, so either engine restores them.
 //! - `export` writes a backup, and `server` sends it.
-//! - `restore` fills a store from one.
+//! - `restore` fills a store from one, and `extract` reads a single table or bucket.
 //! - `rows` encodes the rows of any table.
 //!
 //! A backup is a header line, then each entry as a line `SIZE NAME` and its bytes, then the line
@@ -9,6 +9,7 @@
 //! contents of objects.
 
 mod export;
+mod extract;
 mod restore;
 mod rows;
 mod server;
@@ -22,9 +23,11 @@ use std::path::Path;
 use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use hearth_node::data_dir::FORMAT;
 
+pub use self::extract::{BucketPart, TablePart, read_bucket, read_table};
 pub use self::restore::{RestoreTarget, move_to_embedded, restore};
 pub(crate) use self::server::BackupSender;
 use crate::s3;
+pub use crate::s3::extract::BackupObject;
 use crate::store::Value;
 use crate::store::restore::Origin;
 use crate::store::schema::{self, Table};

@@ -31,6 +31,8 @@ pub struct EmbeddedOptions {
     pub port: u16,
     /// The bearer token of that port.
     pub token: Secret,
+    /// Whether the data is only inspected, so that none of it expires.
+    pub is_inspected: bool,
 }
 
 /// The running storage.
@@ -73,7 +75,11 @@ pub async fn start(
         requests: Default::default(),
     };
     let (token, tasks) = (CancellationToken::new(), TaskTracker::new());
-    tasks.spawn(services.clone().maintain(token.clone()));
+    if options.is_inspected {
+        tasks.spawn(services.clone().maintain_without_expiry(token.clone()));
+    } else {
+        tasks.spawn(services.clone().maintain(token.clone()));
+    }
     tasks.spawn(server::run(listener, router, token.clone()));
     tasks.close();
     Ok(EmbeddedStorage {

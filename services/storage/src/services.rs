@@ -120,6 +120,15 @@ impl Storage {
         );
     }
 
+    /// Like [`Self::maintain`], but only with the work that requests have started.
+    pub(crate) async fn maintain_without_expiry(self, token: CancellationToken) {
+        let changes = token.run_until_cancelled(self.0.dynamodb.backend().follow_changes());
+        tokio::join!(
+            Box::pin(self.0.store.clone().maintain(token.clone())),
+            Box::pin(changes)
+        );
+    }
+
     pub(crate) fn store(&self) -> &Store {
         &self.0.store
     }

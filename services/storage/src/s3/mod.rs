@@ -5,7 +5,9 @@
 //! - `acls` stores access control lists, and `ownership` enforces the owners of objects.
 //! - `tables` is the index, and `store` has its transactions and locks.
 //! - `files` writes and reads the contents of objects, which `encryption` protects.
-//! - `contents` stores them, `garbage` deletes them, and `backups` copies them.
+//! - `contents` stores them, `garbage` deletes them, and `backups` copies them. `extract`
+//!   reads objects out of a backup.
+//! - `relocation` moves them from the database to an S3 server.
 //! - `frontend` is the path of a request, and `body` checks its body.
 //! - `requests` and `responses` have what the crate lacks on the wire.
 //! - `settings` stores the documents of buckets, and `documents` and `web_settings` validate them.
@@ -28,6 +30,7 @@ mod download;
 mod encryption;
 mod error;
 mod expiry;
+pub(crate) mod extract;
 mod files;
 mod frontend;
 mod garbage;

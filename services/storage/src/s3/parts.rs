@@ -42,6 +42,15 @@ pub(super) struct Part {
     pub(super) sum: Option<ChecksumValue>,
 }
 
+impl Part {
+    pub(super) fn into_file(self) -> FileRef {
+        FileRef {
+            name: self.file,
+            size: self.size.unsigned_abs(),
+        }
+    }
+}
+
 /// Returns the parts of an object. It has none if it was written in a single request.
 fn read(tx: &Transaction<'_>, bucket: &str, version: &Version) -> Result<Vec<Part>, StoreError> {
     if !version.entry.has_parts {
@@ -65,11 +74,10 @@ pub(super) fn files(
             version.file.clone().map(|name| FileRef { name, size }),
         ));
     }
-    let file = |part: Part| FileRef {
-        name: part.file,
-        size: part.size.unsigned_abs(),
-    };
-    Ok(read(tx, bucket, version)?.into_iter().map(file).collect())
+    Ok(read(tx, bucket, version)?
+        .into_iter()
+        .map(Part::into_file)
+        .collect())
 }
 
 /// The details of a part that a request reads by its number.

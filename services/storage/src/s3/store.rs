@@ -29,7 +29,7 @@ use crate::store::{BACKGROUND, Lock, Store, Transaction, params};
 pub(super) const ROW_BYTES: i64 = 256;
 /// The bucket name and setting name under which the file encryption secret is stored. No real
 /// bucket has the empty name, so it cannot collide.
-const SECRET: (&str, &str) = ("", "secret");
+pub(super) const SECRET: (&str, &str) = ("", "secret");
 
 /// The accounts that a request names.
 #[derive(Debug, Default)]
