@@ -1,7 +1,7 @@
 import * as sdk from "@aws-sdk/client-dynamodb";
 import { useQuery } from "@tanstack/react-query";
 import type { Item } from "@/model/items";
-import { useList } from "./queries";
+import { LIVE_MS, useList } from "./queries";
 import { lazyClient } from "./sdk";
 
 const dynamoDb = lazyClient((options) => new sdk.DynamoDBClient(options));
@@ -13,9 +13,9 @@ export const useTables = () =>
   });
 
 export const useTable = (TableName: string) =>
-  useQuery({
+  useQuery<sdk.TableDescription | undefined>({
     queryKey: ["table", TableName],
-    refetchInterval: false,
+    refetchInterval: (query) => query.state.data?.TableStatus === "CREATING" && LIVE_MS,
     queryFn: async () => (await dynamoDb().send(new sdk.DescribeTableCommand({ TableName }))).Table,
   });
 
@@ -45,3 +45,44 @@ export const useItems = (table: sdk.TableDescription, partition: string, Exclusi
       );
     },
   });
+
+export const useRecovery = (TableName: string) =>
+  useQuery({
+    queryKey: ["recovery", TableName],
+    queryFn: async () => {
+      const output = await dynamoDb().send(new sdk.DescribeContinuousBackupsCommand({ TableName }));
+      return output.ContinuousBackupsDescription?.PointInTimeRecoveryDescription ?? {};
+    },
+  });
+
+/** With 0 days, recovery is turned off. */
+export const setRecovery = (TableName: string, days: number) =>
+  dynamoDb().send(
+    new sdk.UpdateContinuousBackupsCommand({
+      TableName,
+      PointInTimeRecoverySpecification: {
+        PointInTimeRecoveryEnabled: days > 0,
+        RecoveryPeriodInDays: days || undefined,
+      },
+    }),
+  );
+
+export const restoreToTime = (SourceTableName: string, TargetTableName: string, RestoreDateTime: Date) =>
+  dynamoDb().send(new sdk.RestoreTableToPointInTimeCommand({ SourceTableName, TargetTableName, RestoreDateTime }));
+
+/** Lists the backups of one table, or of all. */
+export const useBackups = (TableName: string | undefined) =>
+  useList(["backups", TableName], async (ExclusiveStartBackupArn) => {
+    const input = { TableName, BackupType: "ALL", ExclusiveStartBackupArn } as const;
+    const page = await dynamoDb().send(new sdk.ListBackupsCommand(input));
+    return { items: page.BackupSummaries, next: page.LastEvaluatedBackupArn };
+  });
+
+export const createBackup = (TableName: string, BackupName: string) =>
+  dynamoDb().send(new sdk.CreateBackupCommand({ TableName, BackupName }));
+
+export const deleteBackup = (BackupArn: string | undefined) =>
+  dynamoDb().send(new sdk.DeleteBackupCommand({ BackupArn }));
+
+export const restoreBackup = (BackupArn: string | undefined, TargetTableName: string) =>
+  dynamoDb().send(new sdk.RestoreTableFromBackupCommand({ BackupArn, TargetTableName }));

@@ -5,7 +5,7 @@ const TYPES: [RegExp, StatusIndicatorProps.Type][] = [
   [/fail|error|time|crash|memory|denied|unreachable/i, "error"],
   [/rollback|throttled|draining|suspended|caught/i, "warning"],
   [/progress|ing$/i, "in-progress"],
-  [/^(succe|active|enabled|allowed|healthy)|complete/i, "success"],
+  [/^(succe|active|available|enabled|allowed|healthy)|complete/i, "success"],
 ];
 
 /** A state of any service, such as `CREATE_COMPLETE` or `OutOfMemory`. */

@@ -191,6 +191,21 @@ def test_page_through_a_bucket_and_query_a_table(console, cluster, name):
 
 
 @pytest.mark.slow
+def test_turn_recovery_on_and_restore_a_deleted_table(console, cluster, name):
+    create_table(cluster, name, {"id": {"S": "kept-item"}})
+    console.go(f"/ui/data/tables/{name}?tab=backups")
+    console.button("Turn on").click()
+    console.confirm("Save")
+    console.shows("35 days")
+
+    cluster.client(service="dynamodb").delete_table(TableName=name)
+    console.go("/ui/data")
+    console.rows("Backups").filter(has_text=f"{name}$Deleted").get_by_role("button", name="Restore").click()
+    console.confirm("Restore")
+    expect(console.rows("Items")).to_have_text(["kept-item"])
+
+
+@pytest.mark.slow
 def test_find_and_invoke_a_function_by_keyboard(console, client, name):
     create(client, name, {"app.py": returning("'by keyboard'")})
     keyboard = console.page.keyboard

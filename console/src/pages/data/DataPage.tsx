@@ -6,10 +6,11 @@ import { DataTable } from "@/ui/DataTable";
 import { ResourceLink } from "@/ui/links";
 import { Page } from "@/ui/Page";
 import { EmptyState, LoadedCell } from "@/ui/states";
+import { Backups } from "./Backups";
 
 export default function DataPage() {
   return (
-    <Page title="Data" description="Browse the objects in buckets and the items in tables.">
+    <Page title="Data" description="Browse the objects in buckets and the items in tables, and restore tables.">
       <DataTable
         title="Buckets"
         query={useBuckets()}
@@ -42,6 +43,7 @@ export default function DataPage() {
           { header: "Key", cell: (name) => <TableKey name={name} /> },
         ]}
       />
+      <Backups />
     </Page>
   );
 }

@@ -12,10 +12,11 @@ import { Dialog } from "@/ui/actions";
 import { DataTable, type Column } from "@/ui/DataTable";
 import { SearchBox } from "@/ui/fields";
 import { useDebounced, useParam } from "@/ui/hooks";
-import { Page } from "@/ui/Page";
+import { Page, PageTabs } from "@/ui/Page";
 import { EmptyState, Loaded } from "@/ui/states";
 import { Status } from "@/ui/Status";
 import { TextBlock } from "@/ui/text";
+import { TableBackups } from "./Backups";
 import { useCursor } from "./useCursor";
 
 const MAX_COLUMNS = 8;
@@ -30,7 +31,22 @@ export default function TablePage({ name }: { name: string }) {
       description={query.data?.TableArn}
       status={query.data && <Status value={query.data.TableStatus} />}
     >
-      <Loaded query={query}>{(table) => <Items table={table} />}</Loaded>
+      <Loaded query={query}>
+        {(table) =>
+          table.TableStatus === "CREATING" ? (
+            <EmptyState icon={DatabaseIcon} title="The table is being created">
+              Its items appear when all of them are there.
+            </EmptyState>
+          ) : (
+            <PageTabs
+              tabs={[
+                { id: "items", label: "Items", content: <Items table={table} /> },
+                { id: "backups", label: "Backups", content: <TableBackups table={name} /> },
+              ]}
+            />
+          )
+        }
+      </Loaded>
     </Page>
   );
 }
@@ -61,7 +77,7 @@ function Items({ table }: { table: TableDescription }) {
       ),
   }));
   return (
-    <>
+    <div className="stack">
       <div className="toolbar">
         <SearchBox label={`Query by partition key (${keys[0]})`} value={typed} onChange={setTyped} />
         <Button iconName="refresh" ariaLabel="Refresh" onClick={() => query.refetch()} />
@@ -78,6 +94,6 @@ function Items({ table }: { table: TableDescription }) {
           <TextBlock label="Item" text={attributeJson({ M: opened })} />
         </Dialog>
       )}
-    </>
+    </div>
   );
 }
