@@ -40,7 +40,7 @@ const OF_RESTORES: &str = "BatchWriteItem DeleteItem GetItem PutItem Query Scan 
 
 /// Whether an operation creates a table from other data.
 pub(super) fn fills_table(operation: &str) -> bool {
-    operation.starts_with("RestoreTable") || operation == "ImportTable"
+    is_restore(operation) || operation == "ImportTable"
 }
 
 /// Whether an external server would use a further resource with the operator's key for an operation,
@@ -182,17 +182,29 @@ pub(super) fn needed(
     Ok(all)
 }
 
-/// Returns the permissions of a restore. The first is on the source, and the last on the new table.
+/// Returns the table that a restore creates.
+pub(super) fn restore_target(
+    scope: ArnScope<'_>,
+    call: &JsonCall,
+) -> Result<ResourceTarget, ApiError> {
+    table(
+        scope,
+        name("TargetTableName", call.input.required("TargetTableName")?)?,
+    )
+}
+
+pub(super) fn is_restore(operation: &str) -> bool {
+    operation.starts_with("RestoreTable")
+}
+
+/// Returns the permissions of a restore.
 fn of_restore(
     scope: ArnScope<'_>,
     call: &JsonCall,
     action: &str,
 ) -> Result<Vec<RequiredPermission>, ApiError> {
     let input = &call.input;
-    let target = table(
-        scope,
-        name("TargetTableName", input.required("TargetTableName")?)?,
-    )?;
+    let target = restore_target(scope, call)?;
     let on_target = |action| target.permission(format!("dynamodb:{action}"));
     let mut all: Vec<_> = OF_RESTORES.split(' ').map(on_target).collect();
 

@@ -218,13 +218,14 @@ async fn send_document(
     }
     let namespace = Namespace::new(app, owner.as_ref().unwrap_or(cx));
     // A restore is about its new table, which must not get the policy of an earlier one.
-    let subject = if dynamodb::fills_table(&call.operation) {
-        needed.last()
-    } else {
-        needed.first()
+    let subject = match needed.first() {
+        Some(_) if dynamodb::is_restore(&call.operation) => {
+            let target = dynamodb::restore_target(owner.as_ref().unwrap_or(cx).scope(), &call)?;
+            Some(target.permission(""))
+        }
+        first => first.cloned(),
     };
-    let arn = subject.map(|one| one.resource.clone());
-    let resource = subject.and_then(|one| one.tagged.clone());
+    let (arn, resource) = subject.map_or((None, None), |one| (Some(one.resource), one.tagged));
     super::authorize(app, cx, needed).await?;
     keys::validate(app, cx, &mut call, resource.as_ref()).await?;
     Box::pin(namespace.map_request(&mut call)).await?;

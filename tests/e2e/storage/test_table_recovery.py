@@ -128,7 +128,8 @@ def test_a_mistake_is_undone_and_a_deleted_table_comes_back(db, name):
     assert "StreamSpecification" not in restored
 
     restore = lambda **members: refused(db.restore_table_to_point_in_time, SourceTableName=name, **members).code
-    assert restore(TargetTableName="other", RestoreDateTime=second - 60) == "InvalidRestoreTimeException"
+    for outside in second - 60, second + 600:
+        assert restore(TargetTableName="other", RestoreDateTime=outside) == "InvalidRestoreTimeException"
     assert restore(TargetTableName=f"{name}-2", UseLatestRestorableTime=True) == "TableAlreadyExistsException"
 
     last = items(db, name)
@@ -137,6 +138,18 @@ def test_a_mistake_is_undone_and_a_deleted_table_comes_back(db, name):
     assert (backup["BackupName"], backup["TableArn"]) == (f"{name}$DeletedTableBackup", arn)
     db.restore_table_from_backup(BackupArn=backup["BackupArn"], TargetTableName=name)
     assert items(db, name) == last
+
+
+def test_a_restored_table_has_no_policy_of_an_earlier_one_and_its_source_keeps_its_own(cluster, name):
+    db = cluster.client(service="dynamodb")
+    source, target = create_recoverable(db, name), create_recoverable(db, f"{name}-2")
+    for arn in source, target:
+        statement = {**allow("dynamodb:GetItem", arn), "Principal": {"AWS": arn.split(":")[4]}}
+        db.put_resource_policy(ResourceArn=arn, Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    db.delete_table(TableName=f"{name}-2")
+    db.restore_table_to_point_in_time(SourceTableArn=source, TargetTableName=f"{name}-2", UseLatestRestorableTime=True)
+    assert items(db, f"{name}-2") == {} and db.get_resource_policy(ResourceArn=source)["Policy"]
+    assert refused(db.get_resource_policy, ResourceArn=target).code == "PolicyNotFoundException"
 
 
 def test_backups_are_listed_in_pages_and_deleted(db, name):
@@ -200,6 +213,8 @@ def test_an_import_skips_invalid_records_and_leaves_no_table_if_it_cannot_read(c
     assert start_import(db, name, name, "csv/", "CSV", ClientToken=name) == done["ImportArn"]
     assert refused(start_import, db, name, name, "z", "CSV", ClientToken=name).code == "ImportConflictException"
     assert import_table(db, f"{name}-z", name, "z", "CSV", InputCompressionType="ZSTD")["ImportedItemCount"] == 1
+    s3.put_object(Bucket=name, Key="array", Body=json.dumps([item("a")]))
+    assert import_table(db, f"{name}-a", name, "array")["ErrorCount"] == 1
 
     for bucket, code in (name, "S3NoSuchKey"), ("missing", "S3NoSuchBucket"):
         assert import_table(db, f"{name}-2", bucket, "other")["FailureCode"] == code

@@ -38,30 +38,57 @@ struct DataFile {
     etag: String,
 }
 
+/// The members of an export's description that say where and how to write it.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Settings {
+    export_arn: String,
+    export_format: String,
+    export_type: String,
+    s3_bucket: String,
+    s3_bucket_owner: Option<String>,
+    s3_prefix: Option<String>,
+    s3_sse_algorithm: Option<String>,
+    s3_sse_kms_key_id: Option<String>,
+}
+
 /// The destination of an export.
 struct Destination<'a> {
     bucket: Bucket,
+    settings: Settings,
     description: &'a Value,
     /// `PREFIX/AWSDynamoDB`.
     root: String,
-    id: &'a str,
+    id: String,
     is_incremental: bool,
 }
 
 impl<'a> Destination<'a> {
-    fn new(transfer: &'a Transfer<'_>) -> Self {
-        let description = &transfer.description;
-        let text = |member: &str| description[member].as_str().unwrap_or_default();
-        Self {
-            bucket: Bucket::new(&transfer.cx, description),
-            description,
-            root: match text("S3Prefix").trim_end_matches('/') {
-                "" => "AWSDynamoDB".to_owned(),
-                prefix => format!("{prefix}/AWSDynamoDB"),
+    fn new(transfer: &'a Transfer<'_>) -> Result<Self, CallError> {
+        let settings = Settings::deserialize(&transfer.description).map_err(retryable)?;
+        let (_, id) = settings
+            .export_arn
+            .rsplit_once('/')
+            .ok_or_else(|| retryable("The export has no id."))?;
+        Ok(Self {
+            bucket: Bucket::new(
+                &transfer.cx,
+                settings.s3_bucket.clone(),
+                settings.s3_bucket_owner.clone(),
+            ),
+            description: &transfer.description,
+            root: match settings
+                .s3_prefix
+                .as_deref()
+                .map(|prefix| prefix.trim_end_matches('/'))
+            {
+                None | Some("") => "AWSDynamoDB".to_owned(),
+                Some(prefix) => format!("{prefix}/AWSDynamoDB"),
             },
-            id: text("ExportArn").rsplit('/').next().unwrap_or_default(),
-            is_incremental: text("ExportType") == "INCREMENTAL_EXPORT",
-        }
+            id: id.to_owned(),
+            is_incremental: settings.export_type == "INCREMENTAL_EXPORT",
+            settings,
+        })
     }
 
     fn key(&self, name: &str) -> String {
@@ -70,7 +97,7 @@ impl<'a> Destination<'a> {
 
     /// Returns the key of a data file. A repeated attempt writes the same content to the same key.
     fn data_key(&self, number: usize) -> String {
-        let extension = if self.description["ExportFormat"] == "ION" {
+        let extension = if self.settings.export_format == "ION" {
             "ion"
         } else {
             "json"
@@ -88,10 +115,10 @@ impl<'a> Destination<'a> {
     async fn put(&self, key: &str, content: impl Into<Bytes>) -> Result<String, CallError> {
         const ALGORITHM: &str = "x-amz-server-side-encryption";
         let mut head = Request::put(self.bucket.path(key));
-        if self.description["S3SseAlgorithm"] == "KMS" {
+        if self.settings.s3_sse_algorithm.as_deref() == Some("KMS") {
             head = head.header(ALGORITHM, "aws:kms");
         }
-        if let Some(key) = self.description["S3SseKmsKeyId"].as_str() {
+        if let Some(key) = &self.settings.s3_sse_kms_key_id {
             head = head.header(format!("{ALGORITHM}-aws-kms-key-id"), key);
         }
         if self.bucket.owner != self.bucket.cx.account().as_str() {
@@ -175,8 +202,10 @@ fn iso_time(seconds: &Value) -> Value {
 
 /// Writes the next data file, and the manifests after the last.
 pub(super) async fn run(transfer: &Transfer<'_>) -> Result<(), CallError> {
-    let (destination, mut progress) =
-        (Destination::new(transfer), transfer.progress::<Progress>()?);
+    let (destination, mut progress) = (
+        Destination::new(transfer)?,
+        transfer.progress::<Progress>()?,
+    );
     if progress.files.is_empty() {
         destination.put(&destination.key("_started"), "").await?;
     }

@@ -6,7 +6,7 @@ use bytes::{Buf as _, Bytes};
 use flate2::read::MultiGzDecoder;
 use hearth_aws_protocol::xml::{first_text, texts};
 use hearth_dynamodb::formats::{ImportFormat, ImportRecord, RecordReader};
-use hearth_dynamodb::model::{AttributeDefinition, CsvOptions};
+use hearth_dynamodb::model::{AttributeDefinition, CsvOptions, S3BucketSource};
 use hearth_dynamodb::transfers::{Continuation, RecordBatch};
 use hearth_kit::CallError;
 use http::Request;
@@ -165,14 +165,18 @@ fn read_batch(reader: &mut Records) -> Result<(Vec<ImportRecord>, bool), CallErr
     Ok((records, false))
 }
 
+/// Whether an import gives up its turn. `elapsed_ms` includes `skipping_ms`.
+fn is_turn_over(elapsed_ms: u64, skipping_ms: u64) -> bool {
+    elapsed_ms > TURN_MS + TURN_PER_SKIPPING * skipping_ms
+}
+
 /// Imports the next object or a part of it, or completes the import if there is none.
 pub(super) async fn run(transfer: &Transfer<'_>) -> Result<(), CallError> {
-    let source = &transfer.description["S3BucketSource"];
-    let (bucket, mut progress) = (
-        Bucket::new(&transfer.cx, source),
-        transfer.progress::<Progress>()?,
-    );
-    let prefix = source["S3KeyPrefix"].as_str().unwrap_or_default();
+    let source = S3BucketSource::deserialize(&transfer.description["S3BucketSource"]);
+    let source = source.map_err(retryable)?;
+    let bucket = Bucket::new(&transfer.cx, source.s3_bucket, source.s3_bucket_owner);
+    let prefix = source.s3_key_prefix.as_deref().unwrap_or("");
+    let mut progress = transfer.progress::<Progress>()?;
     if progress.current.is_none() {
         progress.current = next_object(&bucket, prefix, progress.after.as_deref()).await?;
     }
@@ -234,7 +238,7 @@ pub(super) async fn run(transfer: &Transfer<'_>) -> Result<(), CallError> {
         }
 
         progress.records = offset;
-        let is_over = elapsed_ms > TURN_MS + TURN_PER_SKIPPING * skipping_ms;
+        let is_over = is_turn_over(elapsed_ms, skipping_ms);
         let next = if is_over {
             Continuation::Release
         } else {
@@ -243,6 +247,19 @@ pub(super) async fn run(transfer: &Transfer<'_>) -> Result<(), CallError> {
         let updated = transfer.update(Some(to_text(&progress)), Some(batch), next);
         if !updated.await? || is_over {
             return Ok(());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_turn_is_mostly_spent_on_new_records() {
+        for skipping_ms in [0, 1_000, 3_600_000] {
+            assert!(!is_turn_over(2 * skipping_ms + 5_000, skipping_ms));
+            assert!(is_turn_over(5 * skipping_ms + 15_000, skipping_ms));
         }
     }
 }

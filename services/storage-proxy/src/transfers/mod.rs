@@ -143,13 +143,12 @@ struct Bucket {
 }
 
 impl Bucket {
-    /// `members` has `S3Bucket` and `S3BucketOwner`.
-    fn new(cx: &Context, members: &Value) -> Self {
-        let owner = members["S3BucketOwner"].as_str();
+    /// Without `owner`, the caller's account must own the bucket.
+    fn new(cx: &Context, name: String, owner: Option<String>) -> Self {
         Self {
             cx: cx.clone(),
-            name: members["S3Bucket"].as_str().unwrap_or_default().to_owned(),
-            owner: owner.unwrap_or_else(|| cx.account().as_str()).to_owned(),
+            name,
+            owner: owner.unwrap_or_else(|| cx.account().to_string()),
         }
     }
 
