@@ -15,10 +15,19 @@ import { Status } from "@/ui/Status";
 
 const NAME = /^[\w.-]{3,255}$/;
 const NAME_HINT = "3 to 255 letters, digits, dots, hyphens or underscores.";
-const NOT_RESTORED = "The new table has no stream, time to live, tags, policy or point-in-time recovery.";
 
 interface Closable {
   onClose: () => void;
+}
+
+/** The name of the table that a restore creates. */
+function TargetField({ name, onChange }: { name: string; onChange: (name: string) => void }) {
+  return (
+    <>
+      <TextField label="New table" hint={NAME_HINT} value={name} isInvalid={!NAME.test(name)} onChange={onChange} />
+      <p className="muted">The new table has no stream, time to live, tags, policy or point-in-time recovery.</p>
+    </>
+  );
 }
 
 /** Point-in-time recovery of a table, and its backups. */
@@ -96,14 +105,7 @@ function RestoreTimeDialog({ table, onClose }: Closable & { table: string }) {
       onConfirm={() => api.restoreToTime(table, target, time).then(() => navigate(paths.table(target)))}
     >
       <TextField label="Local time" hint="YYYY-MM-DD HH:MM:SS" value={text} isInvalid={!isTime} onChange={setText} />
-      <TextField
-        label="New table"
-        hint={NAME_HINT}
-        value={target}
-        isInvalid={!NAME.test(target)}
-        onChange={setTarget}
-      />
-      <p className="muted">{NOT_RESTORED}</p>
+      <TargetField name={target} onChange={setTarget} />
     </ActionDialog>
   );
 }
@@ -184,14 +186,7 @@ function RestoreBackupDialog({ backup, onClose }: Closable & { backup: BackupSum
       onClose={onClose}
       onConfirm={() => api.restoreBackup(backup.BackupArn, target).then(() => navigate(paths.table(target)))}
     >
-      <TextField
-        label="New table"
-        hint={NAME_HINT}
-        value={target}
-        isInvalid={!NAME.test(target)}
-        onChange={setTarget}
-      />
-      <p className="muted">{NOT_RESTORED}</p>
+      <TargetField name={target} onChange={setTarget} />
     </ActionDialog>
   );
 }
