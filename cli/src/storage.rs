@@ -114,12 +114,24 @@ pub(crate) async fn run(args: StorageArgs) -> anyhow::Result<()> {
 
 async fn move_objects(file: &Path) -> anyhow::Result<()> {
     const REPORT_EVERY: std::time::Duration = std::time::Duration::from_secs(5);
+    // Five minutes, which covers a failover and the grace time of deleted objects.
+    const STALLS_MAX: u32 = 60;
     let (options, node_env) = (config::load(file)?, hearth_node::NodeEnv::system());
     let started = hearth_storage::ContentMove::start(&options, &node_env).await;
     let running = started.with_context(|| file.display().to_string())?;
     eprintln!("the storage nodes begin within 20 s, and continue if you stop this command");
+    let (mut least, mut stalls) = (u64::MAX, 0);
     while let count @ 1.. = running.remaining_chunks().await? {
         eprintln!("{count} chunks of up to 1 MiB are still in the database");
+        (least, stalls) = if count < least {
+            (count, 0)
+        } else {
+            (least, stalls + 1)
+        };
+        ensure!(
+            stalls < STALLS_MAX,
+            "the move makes no progress: see the log of a storage node; the move continues when the cause is gone"
+        );
         tokio::time::sleep(REPORT_EVERY).await;
     }
     println!("the contents of all objects are on the S3 server");

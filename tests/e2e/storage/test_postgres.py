@@ -463,10 +463,14 @@ def test_objects_move_to_an_s3_server_while_they_are_served(tmp_path, name):
         earlier, keys = dict(node.options), ("access_key_id", "secret_access_key")
         objects = {"url": server.info["endpoint"], "bucket": "contents", **{key: server.info[key] for key in keys}}
         node.options |= {f"objects.{option}": value for option, value in objects.items()}
+        assert "the S3 server:" in move(check=False).stderr
+        server.client(service="s3").create_bucket(Bucket="contents")
+        assert "a storage node runs without the S3 server" in move(check=False).stderr
         node.stop()
         node.start()
-        assert "the S3 server:" in move(check=False).stderr and are_intact()
-        server.client(service="s3").create_bucket(Bucket="contents")
+        assert are_intact()
+        # Otherwise the command would wait until the stopped node's last report has expired.
+        cluster.database.primary.sql("DELETE FROM hearth.schedule WHERE job = 's3:without-server'")
 
         # Neither the command nor the node lasts until the end.
         before = rows()

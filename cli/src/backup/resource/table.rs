@@ -18,6 +18,8 @@ use crate::backup::VerifiedBackup;
 const BATCH_ITEMS: usize = 25;
 const BATCH_BYTES: usize = 1 << 20;
 const POLL_EVERY: Duration = Duration::from_millis(500);
+/// The number of polls in a day.
+const POLLS_MAX: u32 = 172_800;
 
 impl Client {
     async fn dynamodb(&self, operation: &str, body: String) -> anyhow::Result<Response> {
@@ -92,7 +94,7 @@ impl Client {
     }
 
     async fn wait_until_active(&self, name: &str) -> anyhow::Result<()> {
-        loop {
+        for _ in 0..POLLS_MAX {
             let table = self.describe(name).await?;
             let table = table.with_context(|| format!("the table {name} was deleted"))?;
             let mut indexes = table["GlobalSecondaryIndexes"]
@@ -105,6 +107,7 @@ impl Client {
             }
             tokio::time::sleep(POLL_EVERY).await;
         }
+        bail!("the table {name} is not active after a day: see the log of a storage node")
     }
 
     /// Writes `PutRequest`s, and repeats those that are not processed.

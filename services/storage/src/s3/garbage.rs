@@ -284,7 +284,7 @@ impl Contents {
                 }
             }
         };
-        tokio::join!(postponing, collecting, moving);
+        tokio::join!(postponing, collecting, moving, self.prevent_move());
     }
 
     /// Deletes the files that a crash has left in a directory. Call it before the first request.

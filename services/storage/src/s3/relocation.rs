@@ -2,21 +2,30 @@
 //!
 //! 1. Each node is restarted with the server in its options. It can then read from both places, but
 //!    still writes to the database, because other nodes may not know the server yet.
-//! 2. [`ContentMove::start`] records the server as the place.
+//! 2. [`ContentMove::start`] records the server as the place, unless a node without it still runs.
 //! 3. The nodes then write new files to the server, and move the chunks that the database has. Those
 //!    rows are the only state, so the move continues after any failure.
 
 use std::io;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use hearth_node::NodeEnv;
 use object_store::{ObjectStore, ObjectStoreExt as _};
+use tracing::debug;
 
 use super::contents::{Contents, DATABASE, Place};
 use super::encryption;
 use super::error::RequestError;
 use crate::node::NodeOptions;
 use crate::store::{BACKGROUND, Lock, Store, StoreError, StoreIdentity, Transaction, params};
+
+/// The row of the table `schedule` that nodes without an S3 server renew.
+const WITHOUT_SERVER: &str = "s3:without-server";
+/// The interval of those renewals, and the time for which one counts.
+const RENEW_EVERY: Duration = Duration::from_secs(5);
+const RENEWAL_MS: u64 = 15_000;
+const POLL_EVERY: Duration = Duration::from_millis(500);
 
 /// The key of a chunk's row.
 #[derive(Clone, Debug)]
@@ -50,6 +59,48 @@ fn next_chunk(tx: &Transaction<'_>, after: &ChunkKey) -> Result<Option<Chunk>, S
 }
 
 impl Contents {
+    /// Keeps a move from starting while this node runs, if it could not read the moved chunks.
+    pub(super) async fn prevent_move(&self) {
+        if !matches!(self.place, Place::Database) {
+            return;
+        }
+        loop {
+            let due = self.node_env.clock.unix_ms() + RENEWAL_MS;
+            let renew = move |tx: &Transaction<'_>| {
+                let sql =
+                    "INSERT INTO schedule VALUES ($1, $2) ON CONFLICT (job) DO UPDATE SET due = $2";
+                tx.execute(sql, params![WITHOUT_SERVER, due])
+            };
+            if let Err(error) = self.store.write(BACKGROUND, renew).await {
+                debug!(%error, "this node cannot report that it has no S3 server");
+            }
+            tokio::time::sleep(RENEW_EVERY).await;
+        }
+    }
+
+    /// Whether a node without an S3 server runs. If one has just stopped, it takes some seconds to tell.
+    async fn is_move_prevented(&self) -> Result<bool, StoreError> {
+        let read = |tx: &Transaction<'_>| {
+            tx.first::<(u64,)>(
+                "SELECT due FROM schedule WHERE job = $1",
+                params![WITHOUT_SERVER],
+            )
+        };
+        let (clock, first) = (
+            &self.node_env.clock,
+            self.store.read(BACKGROUND, read).await?,
+        );
+        let left_ms = first.map_or(0, |(due,)| due.saturating_sub(clock.unix_ms()));
+        let end_ms = clock.monotonic_ms() + left_ms.min(RENEWAL_MS);
+        while clock.monotonic_ms() < end_ms {
+            tokio::time::sleep(POLL_EVERY).await;
+            if self.store.read(BACKGROUND, read).await? != first {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Moves the chunks of the database to the S3 server, if a move has started.
     pub(super) async fn relocate(&self) -> Result<(), RequestError> {
         let Place::Server(server) = &self.place else {
@@ -124,8 +175,8 @@ impl ContentMove {
     /// Starts the move to the S3 server in a node's options, unless it has started before.
     ///
     /// # Errors
-    /// The options name no server, the server or the database cannot be used, or the contents are
-    /// on another server.
+    /// These options or those of a running node name no server, the server or the database cannot be
+    /// used, or the contents are on another server.
     pub async fn start(options: &NodeOptions, node_env: &NodeEnv) -> io::Result<Self> {
         options.validate().map_err(io::Error::other)?;
         if !options.objects.is_set() {
@@ -139,6 +190,14 @@ impl ContentMove {
         let contents = contents.map_err(io::Error::other)?;
         if let Some(problem) = contents.server_problem().await {
             return Err(io::Error::other(format!("the S3 server: {problem}")));
+        }
+        if contents
+            .is_move_prevented()
+            .await
+            .map_err(io::Error::other)?
+        {
+            let text = "a storage node runs without the S3 server: give all nodes the same [objects], and restart them";
+            return Err(io::Error::other(text));
         }
         contents.start_move().await.map_err(io::Error::other)?;
         Ok(Self(store))
