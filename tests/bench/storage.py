@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 import functools
 import http.client
+import itertools
 import json
 import os
 import pathlib
@@ -48,6 +49,11 @@ def item(n):
     return {**key(n), "other": {"S": f"o{n}"}, "text": {"S": random.randbytes(BYTES // 2).hex()}}
 
 
+def written_keys(count):
+    """Yields random keys, each twice in a sample. Samples are repeated, and SQLite does not write a row that stays equal."""
+    return itertools.cycle([random.randrange(count) for _ in range(SAMPLE // 2)])
+
+
 def object_key(n):
     return f"folder-{n % GROUP}/{n:08}"
 
@@ -58,9 +64,9 @@ class Store:
     def __init__(self, started, items, objects):
         kind, options, self.database = selected_cluster(), {}, None
         if kind is PostgresCluster:
-            # The cache is that of a server which `hearth init` runs (patroni.yaml).
+            # These settings are those of a server which `hearth init` runs (patroni.yaml).
             parent = os.environ.get("BENCH_DIR", "/var/tmp")
-            database = postgres.Database(durable=True, parent=parent, shared_buffers="256MB")
+            database = postgres.Database(durable=True, parent=parent, shared_buffers="256MB", wal_init_zero="off")
             options["database"] = self.database = started.enter_context(database)
         self.cluster = started.enter_context(kind(started.folder(), **options))
         self.items, self.objects, self.db = items, objects, self.cluster.client(service="dynamodb")
@@ -115,14 +121,14 @@ class Store:
 
     def operations(self):
         """By name, the functions that make a request for a random key. Writes replace, so the sizes stay."""
-        some_item = lambda: random.randrange(self.items)
+        some_item, written = lambda: random.randrange(self.items), written_keys(self.items)
         some_items = lambda count: random.sample(range(self.items), count)
         some_object = lambda: random.randrange(self.objects)
         table = lambda operation, **input: self.dynamodb(operation, TableName="data", **input)
         partition = lambda n: {"KeyConditionExpression": "p = :p", "ExpressionAttributeValues": {":p": key(n)["p"]}}
         return {
             "GetItem": lambda: table("GetItem", Key=key(some_item()), ConsistentRead=True),
-            "PutItem": lambda: table("PutItem", Item=item(some_item())),
+            "PutItem": lambda: table("PutItem", Item=item(next(written))),
             f"BatchGetItem of {GROUP} items": lambda: self.dynamodb(
                 "BatchGetItem", RequestItems={"data": {"Keys": [key(n) for n in some_items(GROUP)]}}
             ),
@@ -229,8 +235,9 @@ def recovery_cost(store):
     setting = {"PointInTimeRecoveryEnabled": True}
     store.db.update_continuous_backups(TableName="recovered", PointInTimeRecoverySpecification=setting)
     hearth, rows = servers.Server("", "", "", None, [store.cluster.process.pid, *store.pids()]), []
+    written = written_keys(FEW)
     for connections in (1, 32):
-        put = lambda table: store.dynamodb("PutItem", TableName=table, Item=item(random.randrange(FEW)))
+        put = lambda table: store.dynamodb("PutItem", TableName=table, Item=item(next(written)))
         makers = {table: functools.partial(sample, functools.partial(put, table)) for table in ("data", "recovered")}
         rounds = measure.all_rounds(
             "recovery", {k: (hearth, v, connections) for k, v in makers.items()}, 2, measure.ROUNDS
@@ -308,13 +315,13 @@ def write_rates(store):
 def cpu_costs(store, proxy):
     """The CPU time of all of Hearth's processes and of the database, beside that of nginx for a forwarded request."""
     text = lambda size: random.randbytes(size // 2).hex()
-    some = lambda: random.randrange(FEW)
+    some, written = lambda: random.randrange(FEW), written_keys(FEW)
     put_item = lambda n: store.dynamodb("PutItem", TableName="data", Item={**key(n), "text": {"S": text(1_000)}})
     store.fill("items of 1 kB", range(FEW), put_item)
     store.fill("objects of 1 kB", range(FEW), lambda n: store.s3("PUT", f"/read/{n}", random.randbytes(1_000)))
     makers = {
         ("GetItem", 10): lambda: store.dynamodb("GetItem", TableName="data", Key=key(some())),
-        ("PutItem", 13): lambda: put_item(some()),
+        ("PutItem", 13): lambda: put_item(next(written)),
         ("GetObject", 10): lambda: store.s3("GET", f"/read/{some()}"),
         ("PutObject of 4 kB", 25): lambda: store.s3("PUT", f"/written/{some()}", random.randbytes(4_000)),
     }

@@ -70,6 +70,7 @@ postgresql:
       "password_encryption" "scram-sha-256"
       "reserved_connections" "5"
       "autovacuum_naptime" "5s"
+      "wal_init_zero" "off"
       "tcp_keepalives_idle" "2"
       "tcp_keepalives_interval" "2"
       "tcp_user_timeout" "6s"

@@ -78,6 +78,8 @@ postgresql:
     unix_socket_directories: @DATA@
     # Otherwise a process that is sending to a lost standby stays for 15 minutes. It counts as a copy, and can block checkpoints.
     tcp_user_timeout: 30s
+    # Otherwise all commits wait while a new WAL segment of 16 MB is filled with zeros, which an upload needs three times a second.
+    wal_init_zero: "off"
     ssl: "on"
     ssl_ca_file: @CONFIG@/ca.pem
     ssl_cert_file: @CONFIG@/server.pem
