@@ -23,7 +23,7 @@ use hearth_proto::internal::v1 as pb;
 use pb::backup_part::Part;
 use pb::backups_client::BackupsClient;
 use pb::cluster_admin_client::ClusterAdminClient;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _};
 use tokio::signal::unix::{SignalKind, signal};
 use tonic::{Code, Streaming};
 
@@ -58,15 +58,24 @@ pub(crate) async fn run(args: BackupArgs) -> anyhow::Result<()> {
         }
         return print_verified(file).await;
     }
-    let file = args.file.context("the file to write is missing")?;
+    let (file, scheduled) = match args.command {
+        Some(BackupCommand::Export { backup, file }) => (file, Some(backup)),
+        _ => (args.file.context("the file to write is missing")?, None),
+    };
     if BackupSource::is_url(&file) {
         bail!(
             "name a file: the controllers write to a bucket if `[backup.s3]` is in their options"
         );
     }
     let temporary = temporary_path(&file)?;
-    let downloading = download(&args.at, &temporary, &file, &clock);
-    let manifest = remove_unless_done(&temporary, Box::pin(downloading)).await?;
+    let writing = async {
+        match &scheduled {
+            Some(location) => export(location, &temporary, &clock).await?,
+            None => receive(&args.at, &temporary, &clock).await?,
+        }
+        verify_and_rename(&temporary, &file, &clock).await
+    };
+    let manifest = remove_unless_done(&temporary, Box::pin(writing)).await?;
     print_contents(&BackupSource::File(file), &manifest)
 }
 
@@ -161,18 +170,36 @@ pub(crate) fn temporary_path(file: &Path) -> anyhow::Result<PathBuf> {
     Ok(file.with_file_name(temporary))
 }
 
-/// Downloads the backup to the temporary file, verifies and syncs that file, and then renames it to
-/// its final name.
-async fn download(
-    at: &MembersArgs,
+/// Writes the archive of a scheduled backup to the temporary file.
+async fn export(location: &Path, temporary: &Path, clock: &SharedClock) -> anyhow::Result<()> {
+    let source = BackupSource::resolve(location).await;
+    let source = source.with_context(|| location.display().to_string())?;
+    let (length, mut input) = source.open().await.with_context(|| source.to_string())?;
+    let (mut out, mut done) = (create_private(temporary)?, 0);
+    let mut progress = Progress::new(clock, "copied").into_fn();
+    let writing = || format!("writing {}", temporary.display());
+    loop {
+        let piece = input.fill_buf().await.with_context(|| source.to_string())?;
+        if piece.is_empty() {
+            return synced(&mut out).await.with_context(writing);
+        }
+        out.write_all(piece).await.with_context(writing)?;
+        let bytes = piece.len();
+        input.consume(bytes);
+        done += bytes as u64;
+        progress(done, length);
+    }
+}
+
+/// Verifies the temporary file, and then gives it its final name.
+async fn verify_and_rename(
     temporary: &Path,
     file: &Path,
     clock: &SharedClock,
 ) -> anyhow::Result<Manifest> {
-    receive(at, temporary, clock).await?;
     let mut progress = Progress::new(clock, "checked").into_fn();
     let verified = backup::verify(&BackupSource::File(temporary.to_owned()), &mut progress).await;
-    let manifest = verified.context("the backup from the controller is incomplete")?;
+    let manifest = verified.context("the backup that was received is not valid")?;
     rename_durably(temporary, file)?;
     Ok(manifest)
 }

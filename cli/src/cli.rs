@@ -531,8 +531,17 @@ pub(crate) struct BackupArgs {
 pub(crate) enum BackupCommand {
     /// Check all digests of a backup of the cluster or of the storage.
     Verify {
-        /// File of the backup, s3://BUCKET/KEY, or s3://BUCKET/PREFIX/ for the newest scheduled backup.
-        /// AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY give access to the bucket.
+        /// File of the backup or s3://BUCKET/KEY, or else a directory or s3://BUCKET/PREFIX/ for its newest
+        /// scheduled backup. AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY give access
+        /// to the bucket.
+        file: PathBuf,
+    },
+    /// Write a scheduled backup into one file, which you can copy elsewhere.
+    Export {
+        /// The backup's .index file or s3://BUCKET/KEY, or else a directory or s3://BUCKET/PREFIX/ for its
+        /// newest backup.
+        backup: PathBuf,
+        /// File to create (mode 0600).
         file: PathBuf,
     },
 }
@@ -578,8 +587,9 @@ pub(crate) struct ResourceArgs {
 #[derive(Clone, Debug, Args)]
 #[command(after_help = RESTORE_EXAMPLES)]
 pub(crate) struct RestoreArgs {
-    /// File of the backup, s3://BUCKET/KEY, or s3://BUCKET/PREFIX/ for the newest scheduled backup.
-    /// AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY give access to the bucket.
+    /// File of the backup or s3://BUCKET/KEY, or else a directory or s3://BUCKET/PREFIX/ for its newest
+    /// scheduled backup. AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY give access to the
+    /// bucket. --table and --bucket need a local backup.
     pub(crate) file: PathBuf,
     /// Data directory to create. It must be empty if it exists.
     #[arg(long, required_unless_present_any = ["dry_run", "config", "source"])]

@@ -158,8 +158,20 @@ async fn restore(file: &Path, target: RestoreTarget) -> anyhow::Result<Summary> 
     restored.context(what)
 }
 
-pub(crate) fn describe(Summary { objects, bytes }: Summary) -> String {
-    format!("all tables and streams and {objects} objects, {bytes} bytes, the checksum is right")
+pub(crate) fn describe(
+    Summary {
+        objects,
+        bytes,
+        damaged,
+    }: Summary,
+) -> String {
+    let text = format!(
+        "all tables and streams and {objects} objects, {bytes} bytes, the checksum is right"
+    );
+    match damaged {
+        0 => text,
+        _ => format!("{text}; {damaged} of these objects were already damaged in the cluster"),
+    }
 }
 
 /// Downloads a backup to `temporary`, verifies that file, and renames it.

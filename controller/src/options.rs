@@ -405,6 +405,7 @@ impl Options {
         if self.blobs.store == BlobStoreKind::S3 && self.blobs.s3.bucket.is_empty() {
             return wrong("blobs.s3.bucket", "is needed for the s3 store");
         }
+        self.blobs.s3.check_scheme("blobs.s3.endpoint")?;
         if !(1 << 20..=2 << 30).contains(&self.raft.state_bytes.0) {
             return wrong("raft.state_bytes", "must be 1MiB to 2GiB");
         }
@@ -438,6 +439,13 @@ fn parse_addr(key: &'static str, text: &str) -> Result<SocketAddr, OptionsError>
 }
 
 impl S3 {
+    fn check_scheme(&self, key: &'static str) -> Result<(), OptionsError> {
+        if self.endpoint.starts_with("http://") && !self.allow_http {
+            return wrong(key, "has no TLS: use https://, or set allow_http = true");
+        }
+        Ok(())
+    }
+
     /// Returns the options for the store, with the secret read from its file.
     pub(crate) fn to_store(&self) -> std::io::Result<S3Options> {
         let non_empty = |text: &String| (!text.is_empty()).then(|| text.clone());
@@ -495,7 +503,7 @@ mod tests {
     #[test]
     fn invalid_options_are_rejected_by_name() {
         type Edit = fn(&mut Options);
-        let table: [(&str, Edit); 11] = [
+        let table: [(&str, Edit); 12] = [
             ("node_id", |o| o.node_id = 0),
             ("region", |o| o.region.clear()),
             ("peers", |o| o.node_id = 7),
@@ -511,6 +519,9 @@ mod tests {
                 o.workers.lease = HumanDuration::from_secs(1)
             }),
             ("blobs.s3.bucket", |o| o.blobs.store = BlobStoreKind::S3),
+            ("blobs.s3.endpoint", |o| {
+                o.blobs.s3.endpoint = "http://s3".into()
+            }),
             ("iam.issuer", |o| o.iam.issuer = "example.com".into()),
             ("iam.audiences", |o| o.iam.audiences.clear()),
         ];

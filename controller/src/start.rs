@@ -27,7 +27,7 @@ use hearth_node::tls::{NodeRole, Tls, TlsError};
 use tokio::sync::watch;
 
 use crate::api::backup::RunningBackup;
-use crate::backup::{BackupBucket, BackupDirectory, BackupMetrics, BackupSchedule, BackupTarget};
+use crate::backup::{BackupMetrics, BackupPlace, BackupSchedule, Repository};
 use crate::blob_gc::BlobCollector;
 use crate::blobs::{BlobError, BlobPeers, BlobStore, LocalBlobs, ObjectBlobs, ReplicatedBlobs};
 use crate::encryption::KeyError;
@@ -391,14 +391,14 @@ fn open_bucket(options: &crate::S3) -> Result<ObjectBlobs, StartError> {
 }
 
 /// Returns the bucket of scheduled backups, if there is one.
-fn backup_bucket(options: &Options) -> Result<Option<BackupBucket>, StartError> {
+fn backup_bucket(options: &Options) -> Result<Option<BackupPlace>, StartError> {
     let s3 = &options.backup.s3;
     if s3.bucket.is_empty() {
         return Ok(None);
     }
-    Ok(Some(BackupBucket {
+    Ok(Some(BackupPlace::Bucket {
         store: open_bucket(s3)?.object_store(),
-        name: s3.bucket.clone(),
+        bucket: s3.bucket.clone(),
         prefix: s3.prefix.as_str().into(),
     }))
 }
@@ -510,7 +510,7 @@ impl ControllerComponents {
         self.shutdown.spawn("grpc", serving);
     }
 
-    fn spawn_backups(&self, stores: &BlobStores, bucket: Option<BackupBucket>) {
+    fn spawn_backups(&self, stores: &BlobStores, bucket: Option<BackupPlace>) {
         if let Some(shared) = stores.shared.clone() {
             let moving = crate::backup::upload_blobs(stores.local.clone(), shared);
             let moving = self.shutdown.token().run_until_cancelled_owned(moving);
@@ -518,18 +518,19 @@ impl ControllerComponents {
                 .spawn("restored blobs", async { moving.await.unwrap_or_default() });
         }
         let options = &self.options.backup;
-        let (target, keep) = match bucket {
-            Some(bucket) => (BackupTarget::Bucket(bucket), options.keep),
+        let (place, owner, keep) = match bucket {
+            Some(bucket) => (bucket, Some(self.consensus.clone()), options.keep),
             None if options.keep_local == 0 => return,
             None => {
                 let path = self.options.data_dir.join("backups");
-                let directory = BackupDirectory { path };
-                (BackupTarget::Directory(directory), options.keep_local)
+                (BackupPlace::Directory(path), None, options.keep_local)
             }
         };
+        let service = self.backups(stores);
         let schedule = BackupSchedule {
-            service: self.backups(stores),
-            target,
+            repository: Repository::new(place, &service.cluster_id, owner),
+            service,
+            scrubbed_s: 0,
             every: options.every.0,
             keep,
             metrics: self.backup_metrics.clone(),

@@ -73,6 +73,11 @@ pub(crate) fn contents(manifest: &Manifest, report: Report) -> String {
             manifest.lost_segments
         ));
     }
+    for object in &manifest.damaged_objects {
+        absent.push(format!(
+            "a part of {object}, which was damaged in the cluster"
+        ));
+    }
     absent.extend(NEVER_INCLUDED.map(str::to_owned));
     let headings = if report == Report::Backup {
         ["In the backup:", "Not in the backup:"]

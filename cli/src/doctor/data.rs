@@ -178,6 +178,15 @@ fn check_backups(report: &mut Report, schedules: &[pb::BackupStatus], now_s: u64
         0 => "there is none yet".to_owned(),
         _ => format!("the newest is {} h {} min old", minutes / 60, minutes % 60),
     };
+    let damaged = active.iter().map(|one| one.damaged_objects).max();
+    if let Some(count @ 1..) = damaged {
+        let fix = "upload them again, or delete them: the storage's log and the output of a backup name them (docs/operate/backup.md#damaged-data)";
+        report.warn(
+            "objects",
+            format!("the last backup found {count} damaged objects"),
+            fix,
+        );
+    }
     match active.iter().filter(|one| is_late(one)).count() {
         0 => report.ok("backups", text),
         late => report.warn(
@@ -227,9 +236,15 @@ mod tests {
             interval_s,
             last_success_s,
             failures,
+            damaged_objects: 0,
+        };
+        let damaged = pb::BackupStatus {
+            damaged_objects: 1,
+            ..status(100, 990, 0)
         };
         for (schedules, expected) in [
             (vec![status(0, 0, 0)], Severity::Warning),
+            (vec![damaged], Severity::Warning),
             (vec![status(100, 0, 0)], Severity::Ok),
             (vec![status(100, 0, 1)], Severity::Warning),
             (vec![status(100, 850, 1)], Severity::Ok),

@@ -123,6 +123,10 @@ pub(crate) fn controller(
     };
     let mut options = with_overrides(args, node.role, options)?;
     options.master_key.clone_from(&args.master_key);
+    // The copy's backups would pass for the newest ones in the original's bucket.
+    if args.inspect {
+        options.backup.clear_schedule();
+    }
     Ok(options)
 }
 

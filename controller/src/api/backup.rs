@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::try_join_all;
 use futures::{StreamExt, stream};
 use hearth_core::account::AccountRecord;
@@ -25,7 +26,7 @@ use super::control::unavailable;
 use super::keys::replicated_keys;
 use crate::backup::messages::{self, ChunkCipher};
 use crate::backup::{
-    self, BackupParts, ChunkStream, Inventory, MetadataSnapshot, StorageClient, StorageStatus,
+    self, BackupContent, BackupParts, Inventory, MetadataSnapshot, StorageClient, StorageStatus,
     error_chain,
 };
 use crate::blobs::BlobStore;
@@ -91,14 +92,15 @@ impl RunningBackup {
     }
 }
 
-/// A guard that protects blobs from garbage collection. The backup stream owns it.
-struct BlobHold {
+/// A guard that protects blobs from garbage collection. The backup's writer owns it.
+pub(crate) struct BlobHold {
     running: RunningBackup,
     clock: SharedClock,
 }
 
 impl BlobHold {
-    fn moves(&self) {
+    /// Records that the backup makes progress.
+    pub(crate) fn moves(&self) {
         *self.running.moved() = Some(self.clock.monotonic_ms());
     }
 }
@@ -109,6 +111,13 @@ impl Drop for BlobHold {
     }
 }
 
+/// A backup whose snapshots are taken.
+pub(crate) struct StartedBackup {
+    head: pb::BackupHead,
+    pub(crate) content: BackupContent,
+    pub(crate) hold: BlobHold,
+}
+
 #[deny(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl Backups for BackupService {
@@ -116,8 +125,13 @@ impl Backups for BackupService {
         &self,
         _request: Request<pb::TakeBackupRequest>,
     ) -> Result<Response<ResponseStream<pb::BackupPart>>, Status> {
-        let (head, content) = self.begin().await?;
-        let data = content.map(|piece| {
+        let StartedBackup {
+            head,
+            content,
+            hold,
+        } = self.begin(Bytes::new()).await?;
+        let data = content.into_archive().map(move |piece| {
+            hold.moves();
             piece.map(Part::Data).map_err(|error| {
                 tracing::warn!(error = error_chain(&error), "a backup failed");
                 unavailable(error_chain(&error))
@@ -132,8 +146,8 @@ impl Backups for BackupService {
 }
 
 impl BackupService {
-    /// Takes the snapshots of a backup, and returns the content of its file.
-    pub(crate) async fn begin(&self) -> Result<(pb::BackupHead, ChunkStream), Status> {
+    /// Takes the snapshots of a backup. The storage leaves out the files that `known_files` names.
+    pub(crate) async fn begin(&self, known_files: Bytes) -> Result<StartedBackup, Status> {
         if self.is_shared && !self.consensus.leadership().is_leader {
             return Err(Status::unavailable(
                 "with a shared blob store, a backup is taken from the leader",
@@ -165,7 +179,7 @@ impl BackupService {
             }
         };
         tokio::select! {
-            added = self.add_storage(&mut parts) => added?,
+            added = self.add_storage(&mut parts, known_files) => added?,
             () = keep_holding => {}
         }
         let head = pb::BackupHead {
@@ -173,9 +187,13 @@ impl BackupService {
             functions: taken.functions,
             applied_index: taken.applied_index,
         };
-        let content = backup::file(taken, parts, Arc::clone(&self.store)).await;
+        let content = BackupContent::new(taken, parts, Arc::clone(&self.store)).await;
         let content = content.map_err(|error| unavailable(error.to_string()))?;
-        Ok((head, content.inspect(move |_| hold.moves()).boxed()))
+        Ok(StartedBackup {
+            head,
+            content,
+            hold,
+        })
     }
 
     async fn current_keys(&self) -> Result<Option<KeySet>, Status> {
@@ -214,7 +232,7 @@ impl BackupService {
 
     /// Adds the storage's snapshot. If the storage is down, the backup continues without it and
     /// says so, because the rest of the state must still be saved.
-    async fn add_storage(&self, parts: &mut BackupParts) -> Result<(), Status> {
+    async fn add_storage(&self, parts: &mut BackupParts, known_files: Bytes) -> Result<(), Status> {
         let Some(storage) = &self.storage else {
             return Ok(());
         };
@@ -223,7 +241,7 @@ impl BackupService {
             let workers = machine.state().nodes.workers();
             nodes.extend(workers.map(|(_, worker)| worker.registration.addr.clone()));
         });
-        parts.inventory.storage = match storage.snapshot(&nodes).await {
+        parts.inventory.storage = match storage.snapshot(&nodes, known_files).await {
             Ok(snapshot) => {
                 parts.storage = Some(snapshot.chunks);
                 let scope = snapshot.scope;

@@ -16,36 +16,43 @@
 //!
 //! The last 2,048 bytes (the digest and the end of a tar) follow from the digest, so any flipped
 //! bit is noticed. The file can be verified without the key. It has no credentials.
+//!
+//! A scheduled backup is not stored as this file, but as an `index` of chunks that it shares with
+//! the other backups of its `repository`. `source` assembles the file, so readers see no difference.
 
-mod bucket;
-mod directory;
+mod incremental;
+mod index;
 pub(crate) mod messages;
 mod metadata;
+mod names;
 mod pending;
+mod place;
 mod read;
+mod repository;
 mod restore;
 mod schedule;
 mod source;
 mod storage;
+mod storage_entries;
 mod stream;
 
 use std::collections::BTreeMap;
 use std::io;
 
-pub(crate) use bucket::BackupBucket;
-pub(crate) use directory::BackupDirectory;
 use hearth_node::credentials::KeyRing;
 pub(crate) use metadata::encrypt;
 pub(crate) use pending::PendingRestore;
 pub use pending::{check_key, is_pending};
+pub(crate) use place::BackupPlace;
 pub use read::{VerifyError, storage_part, verify};
+pub(crate) use repository::Repository;
 pub(crate) use restore::upload_blobs;
 pub use restore::{NewCluster, RestoreError, RestoreSummary, restore};
-pub(crate) use schedule::{BackupMetrics, BackupSchedule, BackupTarget};
+pub(crate) use schedule::{BackupMetrics, BackupSchedule};
 use serde::{Deserialize, Serialize};
-pub use source::BackupSource;
+pub use source::{BackupInput, BackupSource};
 pub(crate) use storage::StorageClient;
-pub(crate) use stream::{BackupParts, ChunkStream, MetadataSnapshot, file};
+pub(crate) use stream::{BackupContent, BackupParts, MetadataSnapshot};
 
 use crate::blobs::{BlobError, Digest};
 use crate::checksum::Sha256;
@@ -92,6 +99,9 @@ pub struct Manifest {
     /// The number of listed segments that the cluster had lost. The reader counts them.
     #[serde(skip)]
     pub lost_segments: usize,
+    /// The objects that were damaged in the cluster, as texts for operators. The reader finds them.
+    #[serde(skip)]
+    pub damaged_objects: Vec<String>,
 }
 
 /// The contents of a backup besides functions and blobs.
@@ -269,6 +279,9 @@ pub(crate) enum BackupError {
     Storage(#[source] io::Error),
     #[error("the message log cannot be read")]
     Messages(#[source] io::Error),
+    /// A chunk of a scheduled backup cannot be read.
+    #[error(transparent)]
+    Chunk(io::Error),
     /// The size of a blob differs from the size in the functions that reference it.
     #[error("blob {digest} has {found} bytes, but the metadata expects {expected}")]
     Size {
@@ -332,7 +345,7 @@ mod tests {
     use crate::state::command::Command;
 
     const SMALL: [&[u8]; 2] = [b"", b"a zip"];
-    const CODES: [&[u8]; 3] = [b"", b"a zip", &[7; 300_000]];
+    pub(super) const CODES: [&[u8]; 3] = [b"", b"a zip", &[7; 300_000]];
 
     /// A snapshot of the metadata.
     const SAMPLE_METADATA: &[u8] = include_bytes!("golden/metadata-1.json");
@@ -343,7 +356,7 @@ mod tests {
         machine
     }
 
-    fn taken(blobs: BTreeMap<Digest, u64>) -> MetadataSnapshot {
+    pub(super) fn taken(blobs: BTreeMap<Digest, u64>) -> MetadataSnapshot {
         MetadataSnapshot {
             cluster_id: "old".to_owned(),
             region: "us-east-1".to_owned(),
@@ -359,7 +372,7 @@ mod tests {
         }
     }
 
-    async fn store(
+    pub(super) async fn store(
         dir: &Path,
         codes: &[&'static [u8]],
     ) -> (Arc<dyn BlobStore>, BTreeMap<Digest, u64>) {
@@ -373,12 +386,8 @@ mod tests {
         (Arc::new(store), blobs)
     }
 
-    async fn collected(
-        taken: MetadataSnapshot,
-        store: Arc<dyn BlobStore>,
-    ) -> Result<Vec<u8>, BackupError> {
-        let chunks = ["tables", "and objects"].map(|text| Ok(bytes::Bytes::from(text)));
-        let parts = BackupParts {
+    pub(super) fn parts(storage: stream::ChunkStream) -> BackupParts {
+        BackupParts {
             inventory: Inventory {
                 id: "id".to_owned(),
                 key_ring: None,
@@ -389,11 +398,19 @@ mod tests {
                     scope: "us-east-1:000000000000".to_owned(),
                 },
             },
-            storage: Some(futures::stream::iter(chunks).boxed()),
+            storage: Some(storage),
             messages: Vec::new(),
-        };
-        let pieces = file(taken, parts, store).await.unwrap();
-        let pieces: Vec<bytes::Bytes> = pieces.try_collect().await?;
+        }
+    }
+
+    async fn collected(
+        taken: MetadataSnapshot,
+        store: Arc<dyn BlobStore>,
+    ) -> Result<Vec<u8>, BackupError> {
+        let chunks = ["tables", "and objects"].map(|text| Ok(bytes::Bytes::from(text)));
+        let parts = parts(futures::stream::iter(chunks).boxed());
+        let content = BackupContent::new(taken, parts, store).await.unwrap();
+        let pieces: Vec<bytes::Bytes> = content.into_archive().try_collect().await?;
         Ok(pieces.concat())
     }
 

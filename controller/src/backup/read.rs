@@ -11,6 +11,7 @@ use serde::Deserialize;
 use tokio::io::AsyncReadExt as _;
 
 use super::source::{BackupInput, BackupSource};
+use super::storage_entries::EntryParser;
 use super::{
     BLOCK_BYTES, DIGEST, FORMAT_VERSION, LOST, MANIFEST, MAX_MANIFEST_BYTES, METADATA, Manifest,
     Part, TAIL_BYTES, header, padding, tail,
@@ -62,6 +63,7 @@ pub(super) enum Entry {
 
 /// The tar member that is being read.
 struct OpenMember {
+    entry: Entry,
     path: String,
     bytes: u64,
     left: u64,
@@ -83,6 +85,7 @@ pub(super) struct BackupReader {
     /// The number of chunks that were read, for each part that the manifest lists.
     chunks: BTreeMap<Part, u64>,
     open: Option<OpenMember>,
+    storage: EntryParser,
 }
 
 impl BackupReader {
@@ -125,6 +128,7 @@ impl BackupReader {
             manifest,
             members: 0,
             open: None,
+            storage: EntryParser::default(),
         })
     }
 
@@ -149,6 +153,7 @@ impl BackupReader {
         self.sum.update(&block);
         self.done += BLOCK_BYTES as u64;
         self.open = Some(OpenMember {
+            entry,
             path,
             bytes,
             left: bytes,
@@ -191,6 +196,7 @@ impl BackupReader {
             let problem = "it has less than its manifest lists".to_owned();
             return Err(VerifyError::Inconsistent(problem));
         }
+        self.manifest.damaged_objects = std::mem::take(&mut self.storage.damaged);
         Ok(())
     }
 
@@ -218,13 +224,17 @@ impl BackupReader {
             return Ok(None);
         }
         let bytes = usize::try_from(open.left).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
-        let piece = self.read(bytes).await?;
+        let piece = Bytes::from(self.read(bytes).await?);
         open.left -= bytes as u64;
         if let Some((_, sum)) = &mut open.expected {
             sum.update(&piece);
         }
+        if open.entry == Entry::Chunk(Part::Storage) {
+            let parsed = self.storage.push(piece.clone());
+            parsed.map_err(|error| VerifyError::Inconsistent(error.to_string()))?;
+        }
         self.open = Some(open);
-        Ok(Some(piece.into()))
+        Ok(Some(piece))
     }
 
     /// Returns the whole content of the current member.

@@ -11,8 +11,9 @@ use prometheus_client::metrics::gauge::Gauge;
 use tonic::Code;
 use tracing::{Instrument as _, debug_span, info, warn};
 
-use super::bucket::{BackupBucket, StoredBackup, expired};
-use super::{BackupDirectory, BackupSource, ChunkStream, error_chain, verify};
+use super::incremental::{self, Base};
+use super::names::StoredBackup;
+use super::{BackupPlace, Repository, StorageStatus, error_chain};
 use crate::api::backup::BackupService;
 
 /// The longest interval between two checks of the stored backups.
@@ -26,6 +27,8 @@ pub(crate) struct BackupMetrics {
     interval: Gauge,
     last_success: Gauge,
     failures: Counter,
+    written_bytes: Counter,
+    damaged_objects: Gauge,
 }
 
 impl BackupMetrics {
@@ -43,6 +46,14 @@ impl BackupMetrics {
                 "backup_failures",
                 "Scheduled backups and checks of their bucket that failed",
             ),
+            written_bytes: metrics.register_counter(
+                "backup_written_bytes",
+                "New data that scheduled backups have written",
+            ),
+            damaged_objects: metrics.register_gauge(
+                "backup_damaged_objects",
+                "Objects that the last scheduled backup found damaged in the cluster",
+            ),
         }
     }
 
@@ -51,52 +62,7 @@ impl BackupMetrics {
             interval_s: self.interval.get().unsigned_abs(),
             last_success_s: self.last_success.get().unsigned_abs(),
             failures: self.failures.get(),
-        }
-    }
-}
-
-/// The place of scheduled backups.
-#[derive(Debug)]
-pub(crate) enum BackupTarget {
-    /// All controllers share it, and the leader writes to it.
-    Bucket(BackupBucket),
-    /// Each controller has its own, so that a lost machine does not take all backups with it.
-    Directory(BackupDirectory),
-}
-
-impl BackupTarget {
-    async fn list(&self) -> io::Result<Vec<StoredBackup>> {
-        match self {
-            Self::Bucket(bucket) => bucket.list().await,
-            Self::Directory(directory) => directory.list().await,
-        }
-    }
-
-    /// Stores a backup, and returns its location.
-    async fn write(&self, backup: &StoredBackup, content: ChunkStream) -> io::Result<BackupSource> {
-        match self {
-            Self::Bucket(bucket) => {
-                bucket.upload(backup, content).await?;
-                Ok(bucket.source(backup))
-            }
-            Self::Directory(directory) => {
-                directory.write(backup, content).await?;
-                Ok(directory.source(backup))
-            }
-        }
-    }
-
-    async fn mark_verified(&self, backup: &StoredBackup) -> io::Result<()> {
-        match self {
-            Self::Bucket(bucket) => bucket.mark_verified(backup).await,
-            Self::Directory(directory) => directory.mark_verified(backup).await,
-        }
-    }
-
-    async fn delete(&self, backup: &StoredBackup) -> io::Result<()> {
-        match self {
-            Self::Bucket(bucket) => bucket.delete(backup).await,
-            Self::Directory(directory) => directory.delete(backup).await,
+            damaged_objects: self.damaged_objects.get().unsigned_abs(),
         }
     }
 }
@@ -104,21 +70,23 @@ impl BackupTarget {
 #[derive(Debug)]
 pub(crate) struct BackupSchedule {
     pub(crate) service: BackupService,
-    pub(crate) target: BackupTarget,
+    pub(crate) repository: Repository,
     pub(crate) every: Duration,
     /// The number of verified backups that are kept.
     pub(crate) keep: usize,
     pub(crate) metrics: BackupMetrics,
+    /// The time up to which this process has scrubbed the repository, in seconds since 1970.
+    pub(crate) scrubbed_s: i64,
 }
 
 impl BackupSchedule {
     /// Runs until the controller stops.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(mut self) {
+        let stop = self.service.stop.clone();
         let every_s = i64::try_from(self.every.as_secs()).unwrap_or(i64::MAX);
         self.metrics.interval.set(every_s);
         let running = async {
-            // The age of the newest backup is reported from the start.
-            if let Err(error) = self.list().await {
+            if let Err(error) = self.start().await {
                 warn!(error = error_chain(&error), "the backups cannot be listed");
             }
             let mut pause = CHECK_EVERY;
@@ -136,55 +104,77 @@ impl BackupSchedule {
                 }
             }
         };
-        self.service.stop.run_until_cancelled(running).await;
+        stop.run_until_cancelled(Box::pin(running)).await;
     }
 
-    /// Lists this cluster's backups, and returns them with the time of the newest verified one.
-    async fn list(&self) -> io::Result<(Vec<StoredBackup>, i64)> {
-        let mut backups = self.target.list().await?;
-        backups.retain(|backup| backup.cluster_id == self.service.cluster_id);
+    fn is_local(&self) -> bool {
+        matches!(self.repository.place, BackupPlace::Directory(_))
+    }
+
+    async fn start(&mut self) -> io::Result<()> {
+        self.report_newest().await?;
+        if self.is_local() {
+            self.repository.load().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the time of the newest verified backup, and sets its metric.
+    async fn report_newest(&self) -> io::Result<i64> {
+        let backups = self.repository.list().await?;
         let newest = backups.iter().rfind(|backup| backup.is_verified);
         let newest_s = newest.map_or(0, |backup| backup.taken_at_s);
         self.metrics.last_success.set(newest_s);
-        Ok((backups, newest_s))
+        Ok(newest_s)
     }
 
     /// Whether this controller takes the backups that are due.
     fn is_responsible(&self) -> bool {
         let leadership = self.service.consensus.leadership();
-        match self.target {
-            BackupTarget::Directory(_) if !self.service.is_shared => leadership.leader.is_some(),
-            _ => leadership.is_leader,
+        if self.is_local() && !self.service.is_shared {
+            return leadership.leader.is_some();
         }
+        leadership.is_leader
     }
 
-    async fn check(&self, every_s: i64) -> io::Result<()> {
-        if let BackupTarget::Directory(directory) = &self.target {
-            directory.tidy().await?;
-        }
-        let (_, newest_s) = self.list().await?;
-        let now_s = i64::try_from(self.service.clock.unix_ms() / 1_000).unwrap_or(i64::MAX);
-        if !self.is_responsible() || now_s - newest_s < every_s {
+    fn now_s(&self) -> i64 {
+        i64::try_from(self.service.clock.unix_ms() / 1_000).unwrap_or(i64::MAX)
+    }
+
+    async fn check(&mut self, every_s: i64) -> io::Result<()> {
+        self.repository.free_space().await?;
+        let (newest_s, now_s) = (self.report_newest().await?, self.now_s());
+        if !self.is_responsible() {
+            self.metrics.damaged_objects.set(0);
             return Ok(());
         }
+        if now_s - newest_s < every_s {
+            return Ok(());
+        }
+
+        self.repository.load().await?;
+        // After a restart or an election, the newest backup tells how far the chunks were scrubbed.
+        self.repository
+            .scrub(self.scrubbed_s.max(newest_s), now_s)
+            .await?;
+        self.scrubbed_s = now_s;
+
+        let written_before = self.repository.written_bytes;
         let taken = Box::pin(self.take(now_s))
             .instrument(debug_span!("backup"))
             .await;
-        let (backups, _) = self.list().await?;
-        for backup in expired(&backups, self.keep) {
-            self.target.delete(backup).await?;
-        }
-        taken
+        self.metrics
+            .written_bytes
+            .inc_by(self.repository.written_bytes - written_before);
+        self.repository.unpin();
+        taken.and(self.report_newest().await.map(drop))
     }
 
-    async fn take(&self, taken_at_s: i64) -> io::Result<()> {
-        let backup = StoredBackup {
-            taken_at_s,
-            cluster_id: self.service.cluster_id.clone(),
-            is_verified: false,
-        };
-        let content = match self.service.begin().await {
-            Ok((_, content)) => content,
+    async fn take(&mut self, taken_at_s: i64) -> io::Result<()> {
+        let repository = &mut self.repository;
+        let base = Base::read(repository).await?;
+        let (content, hold) = match self.service.begin(base.known_files()).await {
+            Ok(started) => (started.content, started.hold),
             // Another controller or an operator is taking a backup. The next check tries again.
             Err(status) if status.code() == Code::ResourceExhausted => {
                 info!(reason = status.message(), "a scheduled backup waits");
@@ -192,14 +182,27 @@ impl BackupSchedule {
             }
             Err(status) => return Err(io::Error::other(status.message())),
         };
-        let source = self.target.write(&backup, content).await?;
-        let manifest = verify(&source, &mut |_, _| {}).await;
-        if let Some(reason) = manifest.map_err(io::Error::other)?.storage_failure() {
+        let storage = content.storage_status.clone();
+        let written = incremental::write(repository, &base, content, &|| hold.moves()).await?;
+        drop(hold);
+
+        let backup = StoredBackup::new(&repository.cluster_id, taken_at_s);
+        repository.add(&backup, written.index).await?;
+        let source = repository.place.source(&backup.name());
+        if let StorageStatus::Failed { reason } = storage {
+            repository.prune(self.keep).await?;
             let text = format!("{source} lacks the buckets, tables and streams: {reason}");
             return Err(io::Error::other(text));
         }
-        self.target.mark_verified(&backup).await?;
-        info!(%source, "a backup was written and verified");
-        Ok(())
+
+        repository
+            .mark_verified(&backup, &written.damaged_objects)
+            .await?;
+        let damaged_objects = written.damaged_objects.len();
+        self.metrics
+            .damaged_objects
+            .set(i64::try_from(damaged_objects).unwrap_or(i64::MAX));
+        info!(%source, damaged_objects, "a backup was written and verified");
+        repository.prune(self.keep).await
     }
 }

@@ -1,18 +1,21 @@
-//! The locations from which a backup is read: a file, or an object in an S3 bucket.
+//! The locations from which a backup is read: a file, or an object in an S3 bucket. Either is an
+//! archive, or the index of one.
 
 use std::io;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::aws::AmazonS3Builder;
 use object_store::path::Path;
 use object_store::{ClientOptions, ObjectStore, ObjectStoreExt as _, RetryConfig};
-use tokio::io::{AsyncRead, BufReader};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio_util::io::StreamReader;
 
-use super::bucket::BackupBucket;
+use super::index::{self, INDEX_MAX_BYTES, Index};
+use super::names::StoredBackup;
+use super::place::BackupPlace;
 use crate::blobs::CHUNK_BYTES;
 
 const SCHEME: &str = "s3://";
@@ -22,7 +25,8 @@ const RANGE_BYTES: u64 = 8 << 20;
 /// The number of retries of one request.
 const RETRIES: usize = 4;
 
-pub(super) type BackupInput = Pin<Box<dyn AsyncRead + Send>>;
+/// The content of an archive.
+pub type BackupInput = Pin<Box<dyn AsyncBufRead + Send>>;
 
 /// The location of a backup.
 #[derive(Clone, Debug, derive_more::Display)]
@@ -43,11 +47,14 @@ impl BackupSource {
         location.to_string_lossy().starts_with(SCHEME)
     }
 
-    /// Resolves an operator's argument: a file, `s3://BUCKET/KEY`, or `s3://BUCKET/PREFIX/` for the
-    /// newest verified backup there. The endpoint and the credentials are in AWS's variables.
+    /// Resolves an operator's argument: a file or `s3://BUCKET/KEY`, or else a directory or
+    /// `s3://BUCKET/PREFIX/` for the newest verified backup there. The endpoint and the credentials are in AWS's variables.
     pub async fn resolve(location: &std::path::Path) -> io::Result<Self> {
         let text = location.to_string_lossy();
         let Some(rest) = text.strip_prefix(SCHEME) else {
+            if location.is_dir() {
+                return Self::newest(&BackupPlace::Directory(location.to_owned())).await;
+            }
             return Ok(Self::File(location.to_owned()));
         };
         let (bucket, key) = rest.split_once('/').unwrap_or((rest, ""));
@@ -65,18 +72,41 @@ impl BackupSource {
         if !is_prefix {
             return Ok(Self::Object { store, bucket, key });
         }
-        let bucket = BackupBucket {
+        Self::newest(&BackupPlace::Bucket {
             store,
-            name: bucket,
+            bucket,
             prefix: key,
-        };
-        let newest = bucket.list().await?.into_iter().rfind(|b| b.is_verified);
-        let newest = newest.ok_or_else(|| io::Error::other("there is no verified backup"))?;
-        Ok(bucket.source(&newest))
+        })
+        .await
     }
 
-    /// Returns the backup's length and content.
-    pub(super) async fn open(&self) -> io::Result<(u64, BackupInput)> {
+    async fn newest(place: &BackupPlace) -> io::Result<Self> {
+        let backups = StoredBackup::among(&place.list().await?);
+        let newest = backups.into_iter().rfind(|backup| backup.is_verified);
+        let newest = newest.ok_or_else(|| io::Error::other("there is no verified backup"))?;
+        Ok(place.source(&newest.name()))
+    }
+
+    /// Returns the length and the content of the backup's archive. It is not verified.
+    pub async fn open(&self) -> io::Result<(u64, BackupInput)> {
+        let (length, mut input) = self.open_file().await?;
+        if !input
+            .fill_buf()
+            .await?
+            .starts_with(index::HEADER.as_bytes())
+        {
+            return Ok((length, input));
+        }
+        let mut file = Vec::new();
+        input.take(INDEX_MAX_BYTES).read_to_end(&mut file).await?;
+        let (length, archive) = Index::decode(&file)?.assemble(&BackupPlace::of(self)?);
+        Ok((
+            length,
+            Box::pin(StreamReader::new(archive.map_err(io::Error::other))),
+        ))
+    }
+
+    async fn open_file(&self) -> io::Result<(u64, BackupInput)> {
         let (store, key) = match self {
             Self::File(path) => {
                 let file = tokio::fs::File::open(path).await?;

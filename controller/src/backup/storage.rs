@@ -10,7 +10,7 @@ use hearth_node::config::Secret;
 use hearth_node::net::{NetStream, SharedNet};
 use http::header::{AUTHORIZATION, HOST};
 use http::{Request, StatusCode};
-use http_body_util::{BodyExt as _, Empty};
+use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
@@ -27,7 +27,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_hours(1);
 /// The download fails if the storage sends nothing for this long.
 const SILENCE: Duration = Duration::from_secs(60);
 /// The size of the SHA-256 with which the storage's backup ends.
-const CHECKSUM_BYTES: usize = 32;
+pub(super) const CHECKSUM_BYTES: usize = 32;
 
 /// The most machines that are tried if the configured storage node is down.
 const ALTERNATIVES_MAX: usize = 16;
@@ -82,9 +82,14 @@ impl StorageClient {
         timeout(CONNECT_TIMEOUT, self.net.connect(address)).await?
     }
 
-    /// Requests a snapshot. `nodes` are the addresses of the cluster's other nodes. The error has
+    /// Requests a snapshot. `nodes` are the addresses of the cluster's other nodes. The storage
+    /// leaves out the files that `known_files` names, one in each line. The error has
     /// the kind `ResourceBusy` if another backup is running.
-    pub(crate) async fn snapshot(&self, nodes: &[String]) -> io::Result<StorageSnapshot> {
+    pub(crate) async fn snapshot(
+        &self,
+        nodes: &[String],
+        known_files: Bytes,
+    ) -> io::Result<StorageSnapshot> {
         let socket = Box::pin(self.connect(nodes)).await?;
         let handshake = hyper::client::conn::http1::handshake(TokioIo::new(socket)).await;
         let (mut sender, connection) = handshake.map_err(io::Error::other)?;
@@ -93,7 +98,7 @@ impl StorageClient {
             .header(HOST, "storage")
             .header("x-hearth-storage", "backup")
             .header(AUTHORIZATION, format!("Bearer {}", self.token.0))
-            .body(Empty::<Bytes>::new());
+            .body(Full::new(known_files));
         let responding = sender.send_request(request.map_err(io::Error::other)?);
         let response = timeout(SNAPSHOT_TIMEOUT, responding).await?;
         let (head, body) = response.map_err(io::Error::other)?.into_parts();

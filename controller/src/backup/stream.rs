@@ -12,15 +12,24 @@ use hearth_node::blocking;
 use tokio::task::JoinError;
 
 use super::{
-    BackupError, FORMAT_VERSION, Inventory, LOST, MANIFEST, Manifest, Member, Part, header,
-    padding, tail,
+    BackupError, FORMAT_VERSION, Inventory, LOST, MANIFEST, Manifest, Member, Part, StorageStatus,
+    header, padding, tail,
 };
-use crate::blobs::{BlobError, BlobStore, CHUNK_BYTES, Digest};
+use crate::blobs::{BlobError, BlobStore, Digest, in_chunks};
 use crate::checksum::Sha256;
 use crate::raft::WriteSnapshot;
 
 /// Chunks of a file.
 pub(crate) type ChunkStream = BoxStream<'static, Result<Bytes, BackupError>>;
+
+/// A member of the archive. Its content is not read before it is polled.
+pub(super) struct TarMember {
+    pub(super) path: String,
+    pub(super) bytes: u64,
+    pub(super) content: ChunkStream,
+}
+
+pub(super) type MemberStream = BoxStream<'static, Result<TarMember, BackupError>>;
 
 /// The replicated state and the information about it that a backup needs, all captured at the same
 /// moment.
@@ -51,21 +60,54 @@ pub(crate) struct BackupParts {
     pub(crate) messages: Vec<ChunkStream>,
 }
 
-/// Returns the content of the backup file. The metadata is serialized on a blocking thread, because
-/// that is slow with many functions.
-pub(crate) async fn file(
-    taken: MetadataSnapshot,
-    parts: BackupParts,
-    store: Arc<dyn BlobStore>,
-) -> Result<ChunkStream, JoinError> {
-    blocking::run(move || written(taken, parts, store)).await
+/// The content of a backup, in the order of its archive.
+pub(crate) struct BackupContent {
+    /// The manifest and the metadata.
+    pub(super) head: MemberStream,
+    /// It comes early, because the storage abandons a backup that is not read.
+    pub(super) storage: Option<ChunkStream>,
+    pub(super) storage_status: StorageStatus,
+    pub(super) messages: MemberStream,
+    pub(super) blobs: BackupBlobs,
 }
 
-fn written(
+/// The blobs of a backup.
+pub(super) struct BackupBlobs {
+    sizes: BTreeMap<Digest, u64>,
+    segments: BTreeSet<Digest>,
+    store: Arc<dyn BlobStore>,
+}
+
+impl BackupContent {
+    /// Serializes the metadata on a blocking thread, because that is slow with many functions.
+    pub(crate) async fn new(
+        taken: MetadataSnapshot,
+        parts: BackupParts,
+        store: Arc<dyn BlobStore>,
+    ) -> Result<Self, JoinError> {
+        blocking::run(move || content(taken, parts, store)).await
+    }
+
+    /// Returns the content of the backup's file.
+    pub(crate) fn into_archive(self) -> ChunkStream {
+        let storage = self
+            .storage
+            .map(|chunks| chunk_members(Part::Storage, chunks));
+        let blobs = Arc::new(self.blobs);
+        let blobs = stream::iter(blobs.list()).then(move |(digest, bytes)| {
+            let blobs = Arc::clone(&blobs);
+            async move { blobs.open(digest, bytes).await }
+        });
+        let members = self.head.chain(stream::iter(storage).flatten());
+        archive(members.chain(self.messages).chain(blobs).boxed())
+    }
+}
+
+fn content(
     taken: MetadataSnapshot,
     mut parts: BackupParts,
     store: Arc<dyn BlobStore>,
-) -> ChunkStream {
+) -> BackupContent {
     let kinds = taken.documents.sizes().by_kind();
     let kinds = kinds.map(|(kind, _)| kind.to_owned()).collect();
     for document in taken.documents.of_kinds(&kinds) {
@@ -89,68 +131,81 @@ fn written(
             .collect(),
         inventory: parts.inventory,
         lost_segments: 0,
+        damaged_objects: Vec::new(),
     };
-    let prefix = whole(MANIFEST, manifest.encode().into());
-    let metadata = whole(super::METADATA, metadata);
-    let blobs = stream::iter(taken.blobs)
-        .map(move |(digest, bytes)| {
-            if taken.segments.contains(&digest) {
-                segment(Arc::clone(&store), digest)
-            } else {
-                blob(Arc::clone(&store), digest, bytes)
-            }
-        })
-        .flatten();
-    // The storage comes first, because it abandons a backup that is not read.
-    let storage = parts.storage.map(|chunks| chunked(Part::Storage, chunks));
+
+    let head = [
+        whole(MANIFEST, manifest.encode().into()),
+        whole(super::METADATA, metadata),
+    ];
     let messages = parts.messages.into_iter().enumerate();
-    let messages = messages.map(|(group, chunks)| chunked(Part::Messages(group), chunks));
-    let parts: Vec<ChunkStream> = storage.into_iter().chain(messages).collect();
-    let content = prefix.chain(metadata).chain(stream::iter(parts).flatten());
-    with_digest(content.chain(blobs).boxed())
+    let messages = messages.map(|(group, chunks)| chunk_members(Part::Messages(group), chunks));
+    BackupContent {
+        head: stream::iter(head.map(Ok)).boxed(),
+        storage: parts.storage,
+        storage_status: manifest.inventory.storage,
+        messages: stream::iter(messages.collect::<Vec<_>>()).flatten().boxed(),
+        blobs: BackupBlobs {
+            sizes: taken.blobs,
+            segments: taken.segments,
+            store,
+        },
+    }
 }
 
 /// Returns one tar member for each chunk of a part.
-fn chunked(part: Part, chunks: ChunkStream) -> ChunkStream {
+pub(super) fn chunk_members(part: Part, chunks: ChunkStream) -> MemberStream {
     let member = move |(chunk, number): (Result<Bytes, BackupError>, u64)| {
         chunk.map(|chunk| whole(&part.chunk_path(number), chunk))
     };
-    let members = chunks.zip(stream::iter(0_u64..)).map(member);
-    members.try_flatten().boxed()
+    chunks.zip(stream::iter(0_u64..)).map(member).boxed()
 }
 
 /// Returns the tar member for content that is already in memory.
-fn whole(path: &str, content: Bytes) -> ChunkStream {
-    let bytes = content.len() as u64;
-    let prefix = Bytes::copy_from_slice(&header(path, bytes));
-    let pieces = stream::unfold(content, |mut rest| async move {
-        (!rest.is_empty()).then(|| {
-            let piece = rest.split_to(rest.len().min(CHUNK_BYTES));
-            (Ok(piece), rest)
-        })
-    });
-    one(prefix).chain(pieces).chain(fill(bytes)).boxed()
+fn whole(path: &str, content: Bytes) -> TarMember {
+    TarMember {
+        path: path.to_owned(),
+        bytes: content.len() as u64,
+        content: in_chunks(content).map_err(BackupError::Blob).boxed(),
+    }
 }
 
-/// Returns the tar member for a segment, or a marker if the cluster has lost it. Unlike code, a
-/// segment cannot be uploaded again, so its loss must not prevent all later backups.
-fn segment(store: Arc<dyn BlobStore>, digest: Digest) -> ChunkStream {
-    let member = async move {
-        match crate::segments::confirm_loss(&*store, store.get(digest).await).await {
-            Ok(content) => Ok(whole(&format!("{}{digest}", super::BLOBS), content)),
+impl BackupBlobs {
+    /// Returns the digest and the bytes of each blob.
+    pub(super) fn list(&self) -> BTreeMap<Digest, u64> {
+        self.sizes.clone()
+    }
+
+    /// Returns the tar member for a blob, or a marker for a segment that the cluster has lost. Unlike
+    /// code, a segment cannot be uploaded again, so its loss must not prevent all later backups.
+    pub(super) async fn open(&self, digest: Digest, bytes: u64) -> Result<TarMember, BackupError> {
+        let path = Member::blob(digest, bytes).path;
+        if !self.segments.contains(&digest) {
+            let content = blob(Arc::clone(&self.store), digest, bytes);
+            return Ok(TarMember {
+                path,
+                bytes,
+                content,
+            });
+        }
+        match crate::segments::confirm_loss(&*self.store, self.store.get(digest).await).await {
+            Ok(content) if content.len() as u64 == bytes => Ok(whole(&path, content)),
+            Ok(content) => Err(BackupError::Size {
+                digest,
+                found: content.len() as u64,
+                expected: bytes,
+            }),
             Err(error @ (BlobError::NotFound(_) | BlobError::Corrupted(_))) => {
                 tracing::warn!(%error, "a backup lacks a segment of logs, metrics or usage");
                 Ok(whole(&format!("{LOST}{digest}"), Bytes::new()))
             }
             Err(error) => Err(BackupError::Blob(error)),
         }
-    };
-    stream::once(member).try_flatten().boxed()
+    }
 }
 
-/// Returns the tar member for a blob. The blob is not opened until the stream reaches it.
+/// Returns the content of a blob, which must have `bytes`.
 fn blob(store: Arc<dyn BlobStore>, digest: Digest, bytes: u64) -> ChunkStream {
-    let prefix = Bytes::copy_from_slice(&header(&Member::blob(digest, bytes).path, bytes));
     let opened = async move { store.get_stream(digest).await };
     let content = stream::once(opened)
         .try_flatten()
@@ -177,23 +232,27 @@ fn blob(store: Arc<dyn BlobStore>, digest: Digest, bytes: u64) -> ChunkStream {
             }
         },
     );
-    one(prefix).chain(counted).chain(fill(bytes)).boxed()
+    counted.boxed()
 }
 
-fn one(piece: Bytes) -> ChunkStream {
-    stream::iter([Ok(piece)]).boxed()
+/// Returns the tar file with these members, and with the digest at its end.
+pub(super) fn archive(members: MemberStream) -> ChunkStream {
+    let framed = members.map_ok(|member| {
+        let header = Bytes::copy_from_slice(&header(&member.path, member.bytes));
+        let zeros = Bytes::from(vec![0; padding(member.bytes)]);
+        let zeros = stream::iter((!zeros.is_empty()).then_some(Ok(zeros)));
+        stream::iter([Ok(header)])
+            .chain(member.content)
+            .chain(zeros)
+    });
+    with_trailer(framed.try_flatten().boxed(), tail)
 }
 
-fn fill(bytes: u64) -> ChunkStream {
-    let zeros = Bytes::from(vec![0; padding(bytes)]);
-    stream::iter((!zeros.is_empty()).then_some(Ok(zeros))).boxed()
-}
-
-/// Hashes the content as it streams, and appends the trailer with its digest. After an error,
+/// Hashes the content as it streams, and appends the trailer for its digest. After an error,
 /// nothing more is sent.
-fn with_digest(content: ChunkStream) -> ChunkStream {
+pub(super) fn with_trailer(content: ChunkStream, trailer: fn(Sha256) -> Vec<u8>) -> ChunkStream {
     let state = Some((content, Sha256::default()));
-    stream::unfold(state, |state| async move {
+    stream::unfold(state, move |state| async move {
         let (mut content, mut sum) = state?;
         match content.next().await {
             Some(Ok(piece)) => {
@@ -201,7 +260,7 @@ fn with_digest(content: ChunkStream) -> ChunkStream {
                 Some((Ok(piece), Some((content, sum))))
             }
             Some(Err(error)) => Some((Err(error), None)),
-            None => Some((Ok(tail(sum).into()), None)),
+            None => Some((Ok(trailer(sum).into()), None)),
         }
     })
     .boxed()

@@ -41,6 +41,15 @@ impl Default for BackupOptions {
 }
 
 impl BackupOptions {
+    /// Turns scheduled backups off.
+    pub fn clear_schedule(&mut self) {
+        *self = Self {
+            storage_address: self.storage_address.clone(),
+            storage_token: self.storage_token.clone(),
+            ..Self::default()
+        };
+    }
+
     pub(super) fn validate(&self) -> Result<(), OptionsError> {
         if self.every.0.as_secs() == 0 {
             return wrong("backup.every", "must be at least 1s");
@@ -53,6 +62,6 @@ impl BackupOptions {
         if needs_bucket && self.s3.bucket.is_empty() {
             return wrong("backup.s3.bucket", "is needed for scheduled backups");
         }
-        Ok(())
+        self.s3.check_scheme("backup.s3.endpoint")
     }
 }

@@ -6,7 +6,11 @@
 //! A backup is a header line, then each entry as a line `SIZE NAME` and its bytes, then the line
 //! `end` and the SHA-256 of everything before that digest. The first entry is `store`, with the
 //! [`Origin`]. Each entry `rows/TABLE` has a page of rows, and each `contents/NAME` has encrypted
-//! contents of objects.
+//! contents of objects. If chunks of those were lost, they are zeros, and an entry `damaged/NAME`
+//! with a description of the object follows.
+//!
+//! A controller that takes an incremental backup lists the contents that it has. It gets an empty
+//! entry `unchanged/NAME` for each, and replaces that. No stored backup has such an entry.
 
 mod export;
 mod extract;
@@ -27,7 +31,7 @@ pub use self::extract::{BucketPart, TablePart, read_bucket, read_table};
 pub use self::restore::{RestoreTarget, move_to_embedded, restore};
 pub(crate) use self::server::BackupSender;
 use crate::s3;
-pub use crate::s3::extract::BackupObject;
+pub use crate::s3::extract::{BackupObject, DamagedContentError};
 use crate::store::Value;
 use crate::store::restore::Origin;
 use crate::store::schema::{self, Table};
@@ -37,6 +41,8 @@ const HEADER: &str = "hearth storage backup, format ";
 const ORIGIN: &str = "store";
 const ROWS: &str = "rows";
 const CONTENTS: &str = "contents";
+const DAMAGED: &str = "damaged";
+const UNCHANGED: &str = "unchanged";
 const END: &str = "end";
 const LINE_MAX_BYTES: u64 = 256;
 /// The limit of the entries that are read into memory, which are all but the contents.
@@ -49,6 +55,8 @@ pub struct Summary {
     /// The number of stored contents: of object versions, and of parts of uploads.
     pub objects: u64,
     pub bytes: u64,
+    /// The number of contents that were damaged in the store.
+    pub damaged: u64,
 }
 
 /// Returns the tables whose rows are in a backup.
@@ -226,6 +234,7 @@ impl<R: BufRead> BackupReader<R> {
                     let (size, bytes) = (self.left, &mut self);
                     each(Entry::Contents { name, size, bytes })?;
                 }
+                Some((DAMAGED, _)) => self.summary.damaged += 1,
                 _ => return Err(unexpected_entry()),
             }
         }

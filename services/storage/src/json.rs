@@ -65,7 +65,7 @@ pub(crate) fn store_failure(error: &StoreError) -> JsonResponse {
         StoreError::Unavailable(_) | StoreError::Unusable(_) => {
             (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable")
         }
-        StoreError::UnknownOutcome(_) | StoreError::Internal(_) => {
+        StoreError::UnknownOutcome(_) | StoreError::Damaged(_) | StoreError::Internal(_) => {
             error!(%error, "a request to the storage failed");
             (StatusCode::INTERNAL_SERVER_ERROR, "InternalServerError")
         }

@@ -152,7 +152,7 @@ impl Router {
             Api::Data(service) => Ok(self.storage.call(service, request).await.map(boxed)),
             Api::Items => Ok(self.storage.call_items(request).await.map(boxed)),
             Api::Ping => Ok(Response::default()),
-            Api::Backup => self.storage.backups().respond().await,
+            Api::Backup => self.storage.backups().respond(request.into_body()).await,
             Api::Copies => {
                 let copies = match store.copies().await {
                     Err(error) if store.is_failing_over(&error).await => {

@@ -77,7 +77,7 @@ def test_one_table_is_restored_under_a_new_name(cluster, member, backup):
     restore = lambda table, **options: run_hearth(
         "restore", backup, "--table", table, "--account", member.id, "--as", "new", env=cluster.env() | keys, **options
     )
-    assert "among those that it has are orders" in restore("order", check=False).stderr
+    assert "its tables include orders" in restore("order", check=False).stderr
     assert "restored 60 items" in restore("orders").stdout
     for index in {}, {"IndexName": "local"}, {"IndexName": "global"}:
         assert items(db, "new", **index) == expected
@@ -138,7 +138,7 @@ def test_a_backup_that_is_inspected_does_no_work_until_it_is_resumed(tmp_path):
         execution = flows.start(flows.create(chain(Wait={"Type": "Wait", "Seconds": 3}, Send=send)))
         hearth(old, "backup", tmp_path / "hearth.tar")
 
-    copy = Cluster(tmp_path / "copy")
+    copy = Cluster(tmp_path / "copy", options='[controller.backup]\nevery = "1s"\nkeep_local = 1\n')
     run_hearth("restore", tmp_path / "hearth.tar", "--data-dir", copy.data, "--inspect")
     shutil.copy(old.master_key_file, copy.master_key_file)
     queue = lambda name: copy.client(service="sqs").get_queue_url(QueueName=name)["QueueUrl"]
@@ -153,6 +153,7 @@ def test_a_backup_that_is_inspected_does_no_work_until_it_is_resumed(tmp_path):
             assert receive(sqs, queue("done")) == []
         assert copy.client(service="stepfunctions").describe_execution(executionArn=execution)["status"] == "RUNNING"
         assert receive(sqs, queue("source")) == ["unread"]
+        assert not (copy.data / "controller-1/backups").exists()
 
     copy.extra.append("--resume")
     with copy.start():

@@ -8,6 +8,7 @@ import json
 import os
 import pathlib
 import shutil
+import tarfile
 import time
 
 import aws_durable_execution_sdk_python
@@ -411,16 +412,60 @@ def test_without_a_bucket_each_controller_keeps_its_own_backups(tmp_path):
         seen = collections.defaultdict(set)
 
         def all_have_replaced_a_backup():
-            markers = list(cluster.data.glob("controller-*/backups/*.tar.verified"))
+            markers = list(cluster.data.glob("controller-*/backups/*.index.verified"))
             for marker in markers:
                 seen[marker.parent].add(marker)
             return len(markers) == 3 and sum(len(names) > 1 for names in seen.values()) == 3
 
         until(all_have_replaced_a_backup, "each controller has replaced a backup", 90)
     for directory in seen:
-        file = max(directory.glob("*.tar.verified")).with_suffix("")
+        file = max(directory.glob("*.index.verified")).with_suffix("")
         assert file.stat().st_mode & 0o777 == 0o600
-        assert "every digest is right" in run_hearth("backup", "verify", file).stdout
+        assert f"{file}: backup of cluster" in run_hearth("backup", "verify", directory).stdout
+    assert "hearth backup export" in run_hearth("backup", "verify", shutil.copy(file, tmp_path), check=False).stderr
+    assert "every digest is right" in run_hearth("backup", "export", directory, tmp_path / "one.tar").stdout
+    assert "manifest.json" in tarfile.open(tmp_path / "one.tar").getnames()
+
+
+def test_scheduled_backups_copy_only_new_data_and_outlive_damage(tmp_path, cleanup):
+    old = cleanup(Cluster(tmp_path / "old", options='[controller.backup]\nevery = "1s"\nkeep_local = 9\n')).start()
+    s3, db, [controller] = old.client(service="s3"), old.client(service="dynamodb"), old.nodes("controller")
+    backups, bodies = old.data / "controller-1/backups", {"large": os.urandom(20 << 20), "small": os.urandom(99_000)}
+
+    def back_up():
+        """Waits for a backup of the current state, and returns the MiB that all backups have written."""
+        now = time.time()
+        until(lambda: metric(controller, "hearth_backup_last_success_timestamp_seconds") > now, "a backup")
+        return metric(controller, "hearth_backup_written_bytes_total") / 2**20
+
+    s3.create_bucket(Bucket="files")
+    for key, body in {**bodies, "whole": b"intact"}.items():
+        s3.put_object(Bucket="files", Key=key, Body=body)
+    create_table(db, "table")
+    put = lambda id: db.put_item(TableName="table", Item={"id": {"S": id}, "data": {"B": id.encode()}})
+    put("first")
+    before = back_up()
+
+    # The backups have the large object, and do not read it again.
+    for file in old.data.glob("storage/objects/*"):
+        os.truncate(file, 50_000)
+    put("second")
+    assert before > 20 and back_up() - before < 5
+    assert metric(controller, "hearth_backup_damaged_objects") == 1
+
+    full = hearth(old, "backup", tmp_path / "full.tar").stdout.split("Not in the backup:")[1]
+    assert "s3://files/large" in full and "s3://files/small" in full
+    key = old.data / "master.key"
+    arguments = ("restore", tmp_path / "full.tar", "--bucket", "files", "--as", "copy", "--secrets", key)
+    assert "2 objects were skipped" in run_hearth(*arguments, env=old.env(), check=False).stderr
+    assert [one["Key"] for one in s3.list_objects_v2(Bucket="copy")["Contents"]] == ["whole"]
+
+    new, keys = cleanup(Cluster(tmp_path / "new")), key.read_text()
+    old.stop()
+    absent = restore(backups, new, keys)[1]
+    assert "s3://files/small" in absent and "s3://files/large" not in absent
+    assert new.start().client(service="s3").get_object(Bucket="files", Key="large")["Body"].read() == bodies["large"]
+    assert new.client(service="dynamodb").scan(TableName="table")["Count"] == 2
 
 
 def test_scheduled_backups_are_verified_retained_and_restored_from_a_bucket(tmp_path, cleanup):
@@ -453,9 +498,9 @@ def test_scheduled_backups_are_verified_retained_and_restored_from_a_bucket(tmp_
     newest = verified[-1].removesuffix(".verified")
     assert newest in run_hearth("backup", "verify", "s3://backups/prod/", env=env, check=False).stdout
     damaged = bytearray(s3.get_object(Bucket="backups", Key=newest)["Body"].read())
-    damaged[-3000] ^= 1
-    s3.put_object(Bucket="backups", Key="damaged.tar", Body=bytes(damaged))
-    for key, reason in (("damaged.tar", "damaged"), ("none.tar", "not found"), ("none/", "no verified backup")):
+    damaged[-30] ^= 1
+    s3.put_object(Bucket="backups", Key="damaged.index", Body=bytes(damaged))
+    for key, reason in (("damaged.index", "damaged"), ("none.tar", "not found"), ("none/", "no verified backup")):
         done = run_hearth("restore", f"s3://backups/{key}", "--data-dir", tmp_path / "never", env=env, check=False)
         assert done.returncode == 1 and reason in done.stderr and len(done.stderr.splitlines()) == 1, done.stderr
         assert not os.path.exists(tmp_path / "never")

@@ -12,7 +12,7 @@ use hearth_aws_protocol::sigv4::ESCAPED;
 use hearth_aws_protocol::xml::{escape, first_text};
 use hearth_node::blocking;
 use hearth_node::credentials::KeyPurpose;
-use hearth_storage::backup::{BackupObject, BucketPart, read_bucket};
+use hearth_storage::backup::{BackupObject, BucketPart, DamagedContentError, read_bucket};
 use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::utf8_percent_encode;
 
@@ -72,12 +72,6 @@ impl Client {
     }
 }
 
-fn read_part(content: &mut dyn Read, bytes: u64) -> io::Result<Bytes> {
-    let mut part = Vec::new();
-    content.take(bytes).read_to_end(&mut part)?;
-    Ok(part.into())
-}
-
 /// The number of objects that cannot be restored. They do not keep the others from it.
 #[derive(Clone, Default)]
 struct SkipCount(Arc<AtomicU64>);
@@ -86,6 +80,27 @@ impl SkipCount {
     fn add(&self, key: &str, reason: &str) {
         eprintln!("skipped {key}: {reason}");
         self.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Reads up to `bytes` of an object. If that is damaged, this skips it and returns `None`.
+    fn read_part(
+        &self,
+        key: &str,
+        content: &mut dyn Read,
+        bytes: u64,
+    ) -> io::Result<Option<Bytes>> {
+        let mut part = Vec::new();
+        match content.take(bytes).read_to_end(&mut part) {
+            Err(error)
+                if error
+                    .get_ref()
+                    .is_some_and(|inner| inner.is::<DamagedContentError>()) =>
+            {
+                self.add(key, &error.to_string());
+                Ok(None)
+            }
+            read => read.map(|_| Some(part.into())),
+        }
     }
 
     /// Skips an object if the response rejects it, for example because its KMS key is disabled.
@@ -121,7 +136,9 @@ fn upload(
     );
     let action = format!("uploading {}", object.key);
     if object.size <= PART_BYTES {
-        let body = read_part(content, PART_BYTES)?;
+        let Some(body) = skipped.read_part(&object.key, content, PART_BYTES)? else {
+            return Ok(());
+        };
         return uploads.start(async move {
             let response = client
                 .send("s3", Method::PUT, &path, object.headers, body)
@@ -159,12 +176,10 @@ fn upload(
     );
     for number in 1..=object.size.div_ceil(part_bytes) {
         let query = format!("partNumber={number}&{id}");
-        let response = send(
-            Method::PUT,
-            &query,
-            HeaderMap::new(),
-            read_part(content, part_bytes)?,
-        )?;
+        let Some(part) = skipped.read_part(&object.key, content, part_bytes)? else {
+            return send(Method::DELETE, &id, HeaderMap::new(), Bytes::new()).map(drop);
+        };
+        let response = send(Method::PUT, &query, HeaderMap::new(), part)?;
         let etag = response
             .headers
             .get("etag")
@@ -242,7 +257,7 @@ pub(super) async fn restore(
     );
     ensure!(
         skipped == 0,
-        "{skipped} objects were skipped: to get those, restore the whole backup with --inspect"
+        "{skipped} objects were skipped: to get those that are intact, restore the whole backup with --inspect"
     );
     Ok(())
 }

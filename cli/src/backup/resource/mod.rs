@@ -20,6 +20,7 @@ use super::VerifiedBackup;
 use crate::aws_client::AwsClient;
 use crate::cli::ResourceArgs;
 use crate::connection::Trust;
+use hearth_controller::backup::BackupSource;
 
 /// The tag of a table or a bucket that this command is filling. A later run may replace only these.
 const TAG: &str = "hearth:unfinished-restore";
@@ -31,6 +32,13 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const LOG_INTERVAL_MS: u64 = 2_000;
 
 pub(super) async fn restore(location: &Path, args: ResourceArgs) -> anyhow::Result<()> {
+    if BackupSource::is_url(location) {
+        bail!(
+            "AWS's variables must name the cluster for this command: first run `hearth backup export {} hearth.tar` with \
+             those of the bucket, and then restore from that file",
+            location.display()
+        );
+    }
     let client = AwsClient::as_root(args.gateway.clone(), &Trust::configured()?).await?;
     let client = Client(Arc::new(client.in_cluster_region()));
     let backup = VerifiedBackup::open(location).await?;

@@ -27,7 +27,7 @@ fn missing(kind: &str, name: &str, others: &[String]) -> io::Error {
     let text = match others {
         [] => format!("the backup has no {kind} {name}, and no other"),
         _ => format!(
-            "the backup has no {kind} {name}; among those that it has are {}",
+            "the backup has no {kind} {name}; its {kind}s include {}",
             others.join(", ")
         ),
     };

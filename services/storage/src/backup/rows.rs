@@ -10,10 +10,10 @@ use crate::store::schema::{Table, Type};
 /// The most rows of a page.
 pub(super) const ROWS_MAX: usize = 1_000;
 
-pub(super) fn encode(table: &Table, rows: &[Vec<Value>]) -> io::Result<Vec<u8>> {
+pub(super) fn encode(table: &Table, rows: &[impl AsRef<[Value]>]) -> io::Result<Vec<u8>> {
     let mut out = Vec::new();
     for row in rows {
-        for (value, (column, kind)) in row.iter().zip(table.all_columns()) {
+        for (value, (column, kind)) in row.as_ref().iter().zip(table.all_columns()) {
             let (number, bytes): (u64, &[u8]) = match (value, kind) {
                 // SQLite's nulls have no type.
                 (Value::Integer(None) | Value::Text(None) | Value::Bytes(None), _) => {

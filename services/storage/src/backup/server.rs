@@ -1,5 +1,6 @@
 //! Sends backups over HTTP. `router` decides who may have one.
 
+use std::collections::HashSet;
 use std::convert::Infallible;
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
@@ -10,8 +11,8 @@ use futures::stream::BoxStream;
 use futures::{StreamExt as _, future, stream};
 use hearth_node::blocking;
 use http::{HeaderValue, Response, StatusCode};
-use http_body_util::StreamBody;
-use hyper::body::Frame;
+use http_body_util::{BodyExt as _, Limited, StreamBody};
+use hyper::body::{Frame, Incoming};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
 use tracing::{info, warn};
@@ -27,6 +28,19 @@ const STALL_LIMIT: Duration = Duration::from_mins(5);
 /// The size of a chunk of a backup, and the number of chunks that may wait for the client.
 const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_MAX: usize = 4;
+/// The limit of a request, which lists up to a million names.
+const REQUEST_MAX_BYTES: usize = 40 << 20;
+
+/// Reads the names of the contents that the client has, one in each line.
+async fn read_known(body: Incoming) -> Result<HashSet<String>, Rejection> {
+    let reject = |reason: String| Rejection(StatusCode::BAD_REQUEST, reason);
+    let read =
+        tokio::time::timeout(STALL_LIMIT, Limited::new(body, REQUEST_MAX_BYTES).collect()).await;
+    let read = read.map_err(|elapsed| reject(elapsed.to_string()))?;
+    let bytes = read.map_err(|error| reject(error.to_string()))?.to_bytes();
+    let text = str::from_utf8(&bytes).map_err(|error| reject(error.to_string()))?;
+    Ok(text.lines().map(str::to_owned).collect())
+}
 
 /// Takes and sends backups, one at a time.
 pub(crate) struct BackupSender {
@@ -46,7 +60,11 @@ impl BackupSender {
 
     /// Takes a snapshot, and responds with its backup. If writing fails later, the body ends without
     /// its checksum.
-    pub(crate) async fn respond(&self) -> Result<Response<StorageBody>, Rejection> {
+    pub(crate) async fn respond(
+        &self,
+        request: Incoming,
+    ) -> Result<Response<StorageBody>, Rejection> {
+        let known = read_known(request).await?;
         let Ok(running) = Arc::clone(&self.running).try_lock_owned() else {
             let reason = "another backup is running: try again when it has finished";
             return Err(Rejection(StatusCode::CONFLICT, reason.to_owned()));
@@ -59,7 +77,7 @@ impl BackupSender {
         let ((sender, mut chunks), runtime) = (mpsc::channel(CHUNKS_MAX), Handle::current());
         let writing = blocking::run(move || {
             let mut out = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter { sender, runtime });
-            let written = export::write(&store, &contents, &mut out);
+            let written = export::write(&store, &contents, &known, &mut out);
             // The lock is released before the body ends, so the client can start the next backup at
             // once.
             drop(running);

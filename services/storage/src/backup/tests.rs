@@ -1,5 +1,6 @@
 //! Tests of the format, and of restores into both engines.
 
+use std::collections::BTreeMap;
 use std::io::Cursor;
 
 use hearth_node::{NodeEnv, blocking};
@@ -79,7 +80,7 @@ fn all_entries() -> Vec<(String, Vec<u8>)> {
             Type::Text => Value::Text(Some(FILE.to_owned())),
             _ => Value::Bytes(None),
         });
-        let encoded = rows::encode(table, &[row.collect()]).unwrap();
+        let encoded = rows::encode(table, &[row.collect::<Vec<_>>()]).unwrap();
         entries.push((format!("{ROWS}/s3_parts"), encoded));
     }
     entries.push((format!("{CONTENTS}/{FILE}"), FILE_BYTES.to_vec()));
@@ -109,7 +110,7 @@ fn only_the_expected_entries_are_accepted() {
         check(&backup_of(&origin(), &[(name.to_owned(), content.to_vec())])[..]).is_ok()
     };
     assert!(accepts("contents/a", b"") && accepts("rows/kinesis_deleted", &[1; 9]));
-    let names = "../a /etc/a contents/.. contents/../a contents/ store rows/store rows/s3_chunks";
+    let names = "unchanged/a ../a /etc/a contents/.. contents/../a contents/ store rows/store rows/s3_chunks";
     for name in names.split(' ') {
         assert!(!accepts(name, b""), "{name}");
     }
@@ -156,6 +157,19 @@ async fn another_format_or_schema_is_rejected_before_anything_is_written() {
     }
 }
 
+/// Returns the origin of a backup, and the bytes of all entries with each name.
+fn joined_entries(backup: &[u8]) -> (String, BTreeMap<String, Vec<u8>>) {
+    let (mut reader, origin) = BackupReader::open(backup).unwrap();
+    let mut entries = BTreeMap::<_, Vec<u8>>::new();
+    while let Some(name) = reader.next_entry().unwrap() {
+        entries
+            .entry(name)
+            .or_default()
+            .extend(reader.read_entry().unwrap());
+    }
+    (serde_json::to_string(&origin).unwrap(), entries)
+}
+
 /// Checks that a store has what [`all_entries`] describes, and returns its backup.
 async fn checked_backup(store: Store, contents: ContentOptions) -> Vec<u8> {
     let next_id = |tx: &Transaction<'_>| {
@@ -167,7 +181,7 @@ async fn checked_backup(store: Store, contents: ContentOptions) -> Vec<u8> {
     let written = blocking::run(move || {
         let contents = Contents::open(contents, store.clone(), &NodeEnv::system()).unwrap();
         let mut backup = Vec::new();
-        export::write(&store, &contents, &mut backup).unwrap();
+        export::write(&store, &contents, &Default::default(), &mut backup).unwrap();
         backup
     });
     let backup = written.await.unwrap();
@@ -179,7 +193,7 @@ async fn checked_backup(store: Store, contents: ContentOptions) -> Vec<u8> {
         &all_entries(),
     );
     assert!(
-        backup == expected,
+        joined_entries(&backup) == joined_entries(&expected),
         "the backup differs from what was restored"
     );
     backup

@@ -1,9 +1,11 @@
 //! The files of objects in backups. They stay encrypted, and have the same form for every place.
 //! All functions block, and need a blocking thread of the runtime.
 
+use std::collections::HashSet;
 use std::fs::File;
 use std::io::{self, Cursor, Read};
 use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -14,12 +16,29 @@ use tracing::warn;
 use super::contents::{self, Contents, Place, STORED_CHUNK_BYTES};
 use super::error::RequestError;
 use super::garbage::{FileRef, HOLDS_LOCK, ROUND_PAUSE};
-use super::versions::{COLUMNS, Version};
+use super::versions::{COLUMNS, NULL, Version};
 use super::{encryption, parts};
 use crate::store::{BACKGROUND, FromRow, Lock, StoreError, Transaction, Value, params};
 
 /// The time for which dropping a guard waits for the deletions that it has deferred.
 const RELEASE_WAIT: Duration = Duration::from_secs(10);
+/// With more damaged files than this, a backup fails. The cause is then hardly a bad sector, and the
+/// backup must not displace good ones.
+const DAMAGED_MAX: usize = 100;
+
+/// A file of a snapshot.
+pub(crate) enum ExportedFile<'a> {
+    Contents {
+        size: u64,
+        bytes: &'a mut dyn Read,
+    },
+    /// The backup's client has the file already.
+    Unchanged,
+    /// It follows contents that have zeros in place of lost chunks. `object` is a text for operators.
+    Damaged {
+        object: &'a str,
+    },
+}
 
 /// A guard that keeps all servers from deleting files. Dropping it blocks.
 #[derive(Debug)]
@@ -37,10 +56,11 @@ impl Drop for RetentionGuard {
     }
 }
 
-/// Calls `each` for every file that a snapshot references. No two rows have the same file.
+/// Calls `each` for every file that a snapshot references, with a description of its object. No two
+/// rows have the same file.
 pub(super) fn for_each_file(
     tx: &Transaction<'_>,
-    each: &mut dyn FnMut(FileRef) -> Result<(), RequestError>,
+    each: &mut dyn FnMut(FileRef, &str) -> Result<(), RequestError>,
 ) -> Result<(), RequestError> {
     let sql = format!(
         "SELECT {COLUMNS}, bucket FROM s3_versions WHERE (bucket, key, ordinal) > ($1, $2, $3)
@@ -51,9 +71,13 @@ pub(super) fn for_each_file(
         for mut row in tx.query::<Vec<Value>>(&sql, after)? {
             let (bucket,): (String,) = FromRow::from_row(Vec::from_iter(row.pop()))?;
             let version = Version::from_row(row)?;
-            parts::files(tx, &bucket, &version)?
-                .into_iter()
-                .try_for_each(&mut *each)?;
+            let mut object = format!("s3://{bucket}/{}", version.key);
+            if version.version != NULL {
+                object += &format!(" (version {})", version.version);
+            }
+            for file in parts::files(tx, &bucket, &version)? {
+                each(file, &object)?;
+            }
             next = Some(params![bucket, version.key.as_bytes(), version.ordinal]);
         }
     }
@@ -63,19 +87,22 @@ pub(super) fn for_each_file(
     while let Some(after) = next.take() {
         let page = tx.query::<(String, i64, String, u64)>(sql, after)?;
         next = page.last().map(|row| params![row.0, row.1]);
-        for (.., name, size) in page {
-            each(FileRef { name, size })?;
+        for (upload, number, name, size) in page {
+            let object = format!("part {number} of the unfinished upload {upload}");
+            each(FileRef { name, size }, &object)?;
         }
     }
     Ok(())
 }
 
-/// A reader of a file on a shared place.
+/// A reader of a file. It returns zeros for the chunks that are lost.
 struct ChunkReader<F> {
     /// Returns a range of the file that is one chunk.
     fetch: F,
     unfetched: Range<u64>,
     chunk: Cursor<Vec<u8>>,
+    /// The reason why the last of these chunks is lost.
+    damage: Option<io::Error>,
 }
 
 impl<F: FnMut(Range<u64>) -> Result<Vec<u8>, RequestError>> Read for ChunkReader<F> {
@@ -84,10 +111,13 @@ impl<F: FnMut(Range<u64>) -> Result<Vec<u8>, RequestError>> Read for ChunkReader
         if is_used && !self.unfetched.is_empty() {
             let start = self.unfetched.start;
             let end = self.unfetched.end.min(start + STORED_CHUNK_BYTES);
-            let chunk = (self.fetch)(start..end)?;
-            if chunk.len() as u64 != end - start {
-                return Err(io::Error::other("a chunk of an object is incomplete"));
-            }
+            let chunk = match (self.fetch)(start..end) {
+                Err(error) if error.is_damage() => {
+                    self.damage = Some(error.into());
+                    vec![0; encryption::length(end - start)?]
+                }
+                fetched => fetched?,
+            };
             self.chunk = Cursor::new(chunk);
             self.unfetched.start = end;
         }
@@ -140,39 +170,86 @@ impl Contents {
         Ok(RetentionGuard { token, released })
     }
 
-    /// Calls `each` with the name, size and bytes of every file that the snapshot references.
+    /// Reads a range of a file that is one chunk.
+    fn fetch(
+        &self,
+        tx: &Transaction<'_>,
+        name: &str,
+        range: Range<u64>,
+    ) -> Result<Vec<u8>, RequestError> {
+        let length = encryption::length(range.end - range.start)?;
+        let chunk = match &self.place {
+            Place::Directory(dir) => {
+                let mut chunk = vec![0; length];
+                File::open(dir.join(name))?.read_exact_at(&mut chunk, range.start)?;
+                chunk
+            }
+            Place::Database => {
+                let number = range.start / STORED_CHUNK_BYTES;
+                contents::read_chunk(tx, name, number, &(0..STORED_CHUNK_BYTES))?
+            }
+            Place::Server(_) => {
+                // PostgreSQL closes a transaction that stays idle.
+                tx.first::<(i64,)>("SELECT 1", params![])?;
+                Handle::current().block_on(self.read_shared(BACKGROUND, name, range))?
+            }
+        };
+        if chunk.len() != length {
+            return Err(contents::missing(name).into());
+        }
+        Ok(chunk)
+    }
+
+    /// Calls `each` with the name of every file that the snapshot references. It does not read the
+    /// `known` ones.
+    ///
+    /// # Errors
+    /// The place is unavailable, or more than [`DAMAGED_MAX`] files are damaged.
     pub(crate) fn export(
         &self,
         tx: &Transaction<'_>,
-        each: &mut dyn FnMut(&str, u64, &mut dyn Read) -> io::Result<()>,
+        known: &HashSet<String>,
+        each: &mut dyn FnMut(&str, ExportedFile<'_>) -> io::Result<()>,
     ) -> io::Result<()> {
-        let runtime = Handle::current();
-        let exported = for_each_file(tx, &mut |file| {
+        let mut damaged = 0;
+        let exported = for_each_file(tx, &mut |file, object| {
             let (name, size) = (file.name.as_str(), encryption::stored_size(file.size));
-            if let Some(data) = self.read_inline(tx, name, file.size)? {
-                return Ok(each(name, data.len() as u64, &mut &data[..])?);
+            if known.contains(name) {
+                return Ok(each(name, ExportedFile::Unchanged)?);
             }
-            if let Place::Directory(dir) = &self.place {
-                let mut opened = File::open(dir.join(name))?;
-                return Ok(each(name, opened.metadata()?.len(), &mut opened)?);
+            match self.read_inline(tx, name, file.size) {
+                Ok(Some(data)) if data.len() as u64 == size => {
+                    let bytes = &mut &data[..];
+                    return Ok(each(name, ExportedFile::Contents { size, bytes })?);
+                }
+                // If the file is inline and damaged, the reader below finds that too.
+                Ok(_) | Err(StoreError::Damaged(_)) => {}
+                Err(error) => return Err(error.into()),
             }
-            let fetch = |range: Range<u64>| match self.place {
-                Place::Database => {
-                    let number = range.start / STORED_CHUNK_BYTES;
-                    contents::read_chunk(tx, name, number, &(0..STORED_CHUNK_BYTES))
-                }
-                _ => {
-                    // PostgreSQL closes a transaction that stays idle.
-                    tx.first::<(i64,)>("SELECT 1", params![])?;
-                    runtime.block_on(self.read_shared(BACKGROUND, name, range))
-                }
-            };
+
             let mut reader = ChunkReader {
-                fetch,
+                fetch: |range| self.fetch(tx, name, range),
                 unfetched: 0..size,
                 chunk: Cursor::default(),
+                damage: None,
             };
-            Ok(each(name, size, &mut reader)?)
+            let bytes = &mut reader;
+            each(name, ExportedFile::Contents { size, bytes })?;
+            let Some(error) = reader.damage else {
+                return Ok(());
+            };
+
+            // A server without the bucket reports each chunk as missing.
+            if let Some(problem) = Handle::current().block_on(self.server_problem()) {
+                return Err(io::Error::other(format!("the S3 server: {problem}")).into());
+            }
+            warn!(object, %error, "an object is damaged, and a backup has only the rest of it");
+            damaged += 1;
+            if damaged > DAMAGED_MAX {
+                let text = format!("more than {DAMAGED_MAX} objects are damaged");
+                return Err(io::Error::other(text).into());
+            }
+            Ok(each(name, ExportedFile::Damaged { object })?)
         });
         Ok(exported?)
     }

@@ -143,8 +143,11 @@ pub(super) enum OpenFile {
     Shared(ActiveFile),
 }
 
-fn missing(name: &str) -> io::Error {
-    io::Error::other(format!("the file {name} is missing or incomplete"))
+pub(super) fn missing(name: &str) -> io::Error {
+    io::Error::new(
+        io::ErrorKind::NotFound,
+        format!("the file {name} is missing or incomplete"),
+    )
 }
 
 pub(super) fn remove(path: &Path) {

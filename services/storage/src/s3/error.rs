@@ -86,7 +86,9 @@ impl From<JoinError> for RequestError {
 impl From<object_store::Error> for RequestError {
     fn from(error: object_store::Error) -> Self {
         match error {
-            object_store::Error::NotFound { .. } => Self::File(io::Error::other(error)),
+            object_store::Error::NotFound { .. } => {
+                Self::File(io::Error::new(io::ErrorKind::NotFound, error))
+            }
             _ => Self::ObjectServer(error),
         }
     }
@@ -116,11 +118,32 @@ impl RequestError {
         }
     }
 
+    /// Whether stored bytes are lost, so that reading them again would not help.
+    pub(super) fn is_damage(&self) -> bool {
+        use rustix::io::Errno;
+        match self {
+            Self::Store(error) => matches!(error, StoreError::Damaged(_)),
+            // File systems report a wrong checksum with the last two.
+            Self::File(error) => {
+                matches!(
+                    error.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof
+                ) || matches!(
+                    Errno::from_io_error(error),
+                    Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN)
+                )
+            }
+            _ => false,
+        }
+    }
+
     /// Whether a transaction that failed with this error may have been committed nevertheless.
     pub(super) fn may_have_committed(&self) -> bool {
         matches!(
             self,
-            Self::Store(StoreError::UnknownOutcome(_) | StoreError::Internal(_))
+            Self::Store(
+                StoreError::UnknownOutcome(_) | StoreError::Damaged(_) | StoreError::Internal(_)
+            )
         )
     }
 }

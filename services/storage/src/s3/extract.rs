@@ -29,6 +29,11 @@ pub struct BackupObject {
     files: Vec<FileRef>,
 }
 
+/// The inner error of reading an object that cannot be decrypted. The next object can be read.
+#[derive(Debug, thiserror::Error)]
+#[error("it was damaged in the cluster")]
+pub struct DamagedContentError;
+
 /// Decodes the objects of one backup.
 pub(crate) struct BucketDecoder(FileSecret);
 
@@ -170,7 +175,8 @@ impl<R: Read> Read for ContentReader<'_, R> {
             let stored = decryptor.stored_range(start, end);
             let mut encrypted = vec![0; encryption::length(stored.end - stored.start)?];
             self.input.read_exact(&mut encrypted)?;
-            self.piece = Cursor::new(decryptor.decrypt(start, end, encrypted)?);
+            let plaintext = decryptor.decrypt(start, end, encrypted);
+            self.piece = Cursor::new(plaintext.map_err(|_| io::Error::other(DamagedContentError))?);
 
             self.offset = end % file.size;
             if self.offset == 0 {

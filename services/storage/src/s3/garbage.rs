@@ -305,7 +305,7 @@ impl Contents {
                     after.clone_from(last);
                     known.extend(page.into_iter().map(|(name,)| name));
                 }
-                backups::for_each_file(tx, &mut |file| {
+                backups::for_each_file(tx, &mut |file, _| {
                     known.insert(file.name);
                     Ok(())
                 })

@@ -67,6 +67,7 @@ use s3s::dto::*;
 use s3s::service::S3ServiceBuilder;
 use s3s::{S3, S3Request, S3Response, S3Result};
 
+pub(crate) use self::backups::ExportedFile;
 pub use self::call::{COPY_SOURCE, QueryParameters, ResourceLevel, S3Call, S3Operation};
 pub use self::contents::ContentOptions;
 pub(crate) use self::contents::Contents;

@@ -1,5 +1,7 @@
 //! The tests of S3's handlers, on both engines and with all places of contents.
 
+use std::collections::HashSet;
+use std::path::Path;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -12,8 +14,9 @@ use object_store::memory::InMemory;
 use s3s::dto::*;
 use s3s::{Body, S3Result};
 
+use super::ExportedFile;
 use super::call::S3Call;
-use super::contents::{ContentOptions, Contents, Place};
+use super::contents::{ContentOptions, Contents, Place, STORED_CHUNK_BYTES};
 use super::error::RequestError;
 use super::files::DeclaredDigests;
 use super::object_server::ObjectServerOptions;
@@ -40,6 +43,8 @@ on_both_engines!(
     the_parts_of_a_deleted_object_stay_for_its_download,
     small_objects_are_rows_beside_the_files_of_earlier_builds,
     usage_equals_a_recount,
+    a_backup_continues_after_a_lost_chunk,
+    a_backup_fails_if_many_files_are_lost,
     two_servers_share_the_database,
     two_servers_share_an_object_server,
     an_object_server_that_is_down_is_a_problem,
@@ -227,23 +232,144 @@ async fn complete(store: &Arc<BucketStore>, key: &str, id: &str, count: i32) {
     Box::pin(completion::complete(store, input)).await.unwrap();
 }
 
-/// Returns the names and bytes of the files that a backup gets.
-async fn export(contents: &Contents) -> Vec<(String, Vec<u8>)> {
+/// The names and bytes of the files that a backup gets, and the objects that it reports as damaged.
+type Export = (Vec<(String, Vec<u8>)>, Vec<String>);
+
+async fn try_export(contents: &Contents, known: HashSet<String>) -> Result<Export, RequestError> {
     let contents = contents.clone();
     let exported = blocking::run(move || {
-        let mut files = Vec::new();
+        let (mut files, mut damaged) = (Vec::new(), Vec::new());
         let done = contents.store.export(|tx| {
-            let done = contents.export(tx, &mut |name, size, reader| {
-                let mut bytes = Vec::new();
-                assert_eq!(std::io::copy(reader, &mut bytes)?, size);
-                files.push((name.to_owned(), bytes));
+            let done = contents.export(tx, &known, &mut |name, file| {
+                match file {
+                    ExportedFile::Contents { size, bytes } => {
+                        let mut copy = Vec::new();
+                        assert_eq!(std::io::copy(bytes, &mut copy)?, size);
+                        files.push((name.to_owned(), copy));
+                    }
+                    ExportedFile::Unchanged => assert!(known.contains(name)),
+                    ExportedFile::Damaged { object } => damaged.push(object.to_owned()),
+                }
                 Ok(())
             });
             done.map_err(RequestError::from)
         });
-        done.map(|()| files)
+        done.map(|()| (files, damaged))
     });
-    exported.await.unwrap().unwrap()
+    exported.await.unwrap()
+}
+
+async fn export(contents: &Contents) -> Vec<(String, Vec<u8>)> {
+    let (files, damaged) = try_export(contents, HashSet::new()).await.unwrap();
+    assert_eq!(damaged, [""; 0]);
+    files
+}
+
+async fn a_backup_continues_after_a_lost_chunk(database: &TestDatabase) {
+    let opened = database.open(&NodeEnv::system()).await;
+    let store = &Arc::new(
+        try_open(contents(ContentOptions::Database, opened))
+            .await
+            .unwrap(),
+    );
+    create_bucket(store).await;
+    put(store, "a", &pattern(3 * MIB)).await.unwrap();
+    put(store, "b", "intact").await.unwrap();
+    let mut expected = export(&store.files.contents).await;
+
+    execute(store, "DELETE FROM s3_chunks WHERE number = 1").await;
+    let chunk = usize::try_from(STORED_CHUNK_BYTES).unwrap();
+    expected[0].1[chunk..2 * chunk].fill(0);
+    let (files, damaged) = try_export(&store.files.contents, HashSet::new())
+        .await
+        .unwrap();
+    assert!(files == expected);
+    assert_eq!(damaged, ["s3://bucket/a"]);
+
+    // A file that the client has is not read.
+    let known = HashSet::from([expected.remove(0).0]);
+    assert!(try_export(&store.files.contents, known).await.unwrap() == (expected, Vec::new()));
+}
+
+/// Overwrites the header of the page that has some bytes, in the files below a directory.
+fn damage_page(dir: &Path, bytes: &[u8], page_bytes: usize) {
+    for path in std::fs::read_dir(dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+    {
+        if path.is_dir() {
+            damage_page(&path, bytes, page_bytes);
+            continue;
+        }
+        let mut file = std::fs::read(&path).unwrap();
+        let has_bytes = |page: &&mut [u8]| page.windows(bytes.len()).any(|window| window == bytes);
+        if let Some(page) = file
+            .get_mut(..)
+            .filter(|all| all.len() > 2 * MIB)
+            .and_then(|all| all.chunks_mut(page_bytes).find(has_bytes))
+        {
+            page[..24].fill(0x7f);
+            std::fs::write(&path, file).unwrap();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_continues_after_a_damaged_page_of_postgres() {
+    let (mut database, node_env) = (TestDatabase::postgres(), NodeEnv::system());
+    let opened = contents(ContentOptions::Database, database.open(&node_env).await);
+    let store = &Arc::new(try_open(opened).await.unwrap());
+    create_bucket(store).await;
+    for (key, size) in [("a", 3 * MIB), ("b", MIB / 2), ("c", 9)] {
+        put(store, key, &pattern(size)).await.unwrap();
+    }
+    let mut expected = export(&store.files.contents).await;
+
+    database.psql("CHECKPOINT");
+    database.stop();
+    let chunk = usize::try_from(STORED_CHUNK_BYTES).unwrap();
+    for (file, lost) in [(0, chunk..2 * chunk), (1, 0..expected[1].1.len())] {
+        let lost = &mut expected[file].1[lost];
+        damage_page(
+            &database.dir().join("pg/base"),
+            &lost[200_000..][..16],
+            8_192,
+        );
+        lost.fill(0);
+    }
+    database.start();
+
+    let reopened = contents(ContentOptions::Database, database.open(&node_env).await);
+    let (files, damaged) = try_export(&reopened, HashSet::new()).await.unwrap();
+    assert_eq!(damaged, ["s3://bucket/a", "s3://bucket/b"]);
+    assert!(files == expected);
+}
+
+async fn a_backup_fails_if_many_files_are_lost(database: &TestDatabase) {
+    let store = &with_bucket(database).await;
+    for key in 0..101 {
+        put(store, &key.to_string(), "content").await.unwrap();
+    }
+    let names = export(&store.files.contents).await.into_iter();
+    let mut paths = names.map(|(name, _)| database.dir().join("objects").join(name));
+    std::fs::write(paths.next().unwrap(), "short").unwrap();
+    for path in paths.by_ref().take(99) {
+        std::fs::remove_file(path).unwrap();
+    }
+    let (files, damaged) = try_export(&store.files.contents, HashSet::new())
+        .await
+        .unwrap();
+    assert_eq!((files.len(), damaged.len()), (101, 100));
+
+    std::fs::remove_file(paths.next().unwrap()).unwrap();
+    let error = try_export(&store.files.contents, HashSet::new())
+        .await
+        .unwrap_err();
+    assert!(
+        std::io::Error::from(error)
+            .to_string()
+            .contains("more than 100")
+    );
 }
 
 async fn requests_behave_as_on_aws(database: &TestDatabase) {

@@ -68,6 +68,8 @@ pub enum StoreError {
     UnknownOutcome(String),
     #[error("the disk of the storage's database is full; nothing was written")]
     Full,
+    #[error("the storage's database has a damaged page: {0}")]
+    Damaged(String),
     #[error("the storage's database failed: {0}")]
     Internal(String),
 }
@@ -84,7 +86,9 @@ impl StoreError {
                 "The storage's database did not confirm the write, which may have been applied."
             }
             Self::Full => "The disk of the storage's database is full; nothing was written.",
-            Self::Internal(_) => "The storage's database failed. Its log has the cause.",
+            Self::Damaged(_) | Self::Internal(_) => {
+                "The storage's database failed. Its log has the cause."
+            }
         }
     }
 }

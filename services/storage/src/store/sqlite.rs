@@ -43,6 +43,7 @@ impl From<rusqlite::Error> for StoreError {
     fn from(error: rusqlite::Error) -> Self {
         match error.sqlite_error_code() {
             Some(ErrorCode::DiskFull) => Self::Full,
+            Some(ErrorCode::DatabaseCorrupt) => Self::Damaged(error.to_string()),
             _ => internal(error),
         }
     }
@@ -258,6 +259,10 @@ impl Session for SqliteSession<'_> {
             (0..columns).map(value).collect()
         })?;
         Ok(rows.collect::<rusqlite::Result<_>>()?)
+    }
+
+    fn recover(&mut self) -> bool {
+        matches!(self.connection, OpenConnection::Reader(_)) && !self.connection().is_autocommit()
     }
 
     fn commit(mut self: Box<Self>, frees_space: bool) -> Result<(), StoreError> {

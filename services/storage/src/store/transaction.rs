@@ -38,6 +38,11 @@ pub(super) trait Session {
 
     fn query(&mut self, sql: &str, params: Vec<Value>) -> Result<Vec<Vec<Value>>, StoreError>;
 
+    /// Tries to continue on the same snapshot after [`StoreError::Damaged`], and returns whether it can.
+    fn recover(&mut self) -> bool {
+        false
+    }
+
     /// `frees_space` tells that the transaction has deleted more than it has added.
     fn commit(self: Box<Self>, frees_space: bool) -> Result<(), StoreError>;
 
@@ -106,7 +111,8 @@ pub(crate) struct Page<'a> {
     pub(crate) bytes_max: u64,
 }
 
-/// An open transaction. After an error, all its statements fail and it does not commit.
+/// An open transaction. After an error, all its statements fail and it does not commit. Only an
+/// export continues after [`StoreError::Damaged`].
 pub(crate) struct Transaction<'a>(RefCell<State<'a>>);
 
 struct State<'a> {
@@ -129,8 +135,11 @@ impl<'a> Transaction<'a> {
         work: impl FnOnce(&mut BoxSession<'a>) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let mut state = self.0.borrow_mut();
-        let result = work(state.session.as_mut().map_err(|error| error.clone())?);
-        result.inspect_err(|error| state.session = Err(error.clone()))
+        let session = state.session.as_mut().map_err(|error| error.clone())?;
+        match work(session) {
+            Err(error @ StoreError::Damaged(_)) if session.recover() => Err(error),
+            result => result.inspect_err(|error| state.session = Err(error.clone())),
+        }
     }
 
     /// Takes locks before the next statement. One call sorts its locks. Several calls must have the

@@ -56,6 +56,7 @@ pub(super) fn classify(error: &tokio_postgres::Error) -> StoreError {
     // Source: <https://www.postgresql.org/docs/current/errcodes-appendix.html>
     match code.code().get(..2) {
         _ if *code == SqlState::DISK_FULL => StoreError::Full,
+        _ if *code == SqlState::DATA_CORRUPTED => StoreError::Damaged(text),
         _ if *code == SqlState::INSUFFICIENT_PRIVILEGE => StoreError::Unusable(text),
         // The next connection finds out whether the tables are gone.
         _ if *code == SqlState::UNDEFINED_TABLE => StoreError::Unavailable(text),
@@ -155,7 +156,8 @@ impl Connection {
     }
 
     /// Sends statements at once, and returns the rows of the last. `commits` tells that the last
-    /// one commits. After an error, the connection must not be used again.
+    /// one commits. After an error, the connection must not be used again, except to return to a
+    /// savepoint.
     pub(super) async fn run(
         &mut self,
         commands: &[Command],

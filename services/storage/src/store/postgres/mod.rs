@@ -429,6 +429,7 @@ impl Postgres {
             Access::Export => &[
                 SNAPSHOT,
                 "SET LOCAL idle_in_transaction_session_timeout = '10min'",
+                "SAVEPOINT export",
             ],
         };
         let command = |sql: &&str| ((*sql).to_owned(), Vec::new());
@@ -619,6 +620,11 @@ impl Session for PostgresSession<'_> {
 
     fn query(&mut self, sql: &str, params: Vec<Value>) -> Result<Vec<Vec<Value>>, StoreError> {
         self.send(sql, params, false)
+    }
+
+    fn recover(&mut self) -> bool {
+        // The snapshot belongs to the whole transaction, and stays.
+        self.access == Access::Export && self.send("ROLLBACK TO export", Vec::new(), false).is_ok()
     }
 
     fn commit(mut self: Box<Self>, _: bool) -> Result<(), StoreError> {
