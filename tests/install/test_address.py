@@ -126,7 +126,10 @@ def test_a_client_that_was_told_of_another_holder_is_corrected(cluster):
 def test_the_address_survives_a_power_cut(cluster):
     former = assert_moves(cluster, lambda holder: holder.power_off())
     wait_until_healthy(former.power_on())
-    assert len(holders(cluster)) == 1 and former not in holders(cluster)
+    [holder] = holders(cluster)
+    assert holder is not former
+    for machine in (former, holder):
+        assert re.search(rf"{FLOATING} is on .*{holder.address}\b", machine.run("hearth doctor", check=False).stdout)
 
 
 def test_the_photo_album_works_in_a_browser_also_after_the_address_has_moved(cluster, tmp_path):

@@ -153,6 +153,9 @@ def test_each_machine_loses_power_and_is_replaced_at_another_address(tmp_path):
             for number in (1, 2, 3):
                 survivor, new = machines[number + 1], machines[number + 3]
                 machines[number].power_off()
+                if number == 1:
+                    # The first machine had the primary.
+                    during_failover = survivor.run("hearth doctor", check=False).stdout
                 load.proceed()
                 until(lambda: survivor.run(f"hearth leave --machine {number}"), "the lost machine is removed", 120, 1)
                 new.run(join_command(survivor))
@@ -174,3 +177,4 @@ def test_each_machine_loses_power_and_is_replaced_at_another_address(tmp_path):
         assert load.rejections == []
         assert pauses.pop("address") <= MOVE_SECONDS
         assert max(pauses.values()) <= PAUSE_SECONDS
+        assert "is electing a new primary" in during_failover and "data is lost" not in during_failover
