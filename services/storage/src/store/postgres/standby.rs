@@ -8,20 +8,46 @@ use futures::future::select_ok;
 use parking_lot::Mutex;
 
 use super::connection::Connection;
-use super::{Postgres, PostgresSession, SETTINGS, SNAPSHOT, batch, first, read_identity};
+use super::{LEASE_MS, Postgres, PostgresSession, SETTINGS, SNAPSHOT, batch, first, read_identity};
 use crate::store::transaction::Access;
 use crate::store::{BoxSession, StoreError, Transaction, params};
 
 /// The time for which a read waits for the primary alone.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A primary that is cut off from its standbys is stopped within this time.
+const CUT_OFF_MAX_MS: u64 = 15_000;
+
+/// Positions in the primary's log. A primary that is cut off still extends its log, and no standby
+/// will get that part. So a position is required of standbys only once it is known to be replicated.
+#[derive(Debug, Default)]
+struct LogPositions {
+    /// A standby that has not reached this position is not used.
+    required: i64,
+    /// The position that is required next, and the monotonic time at which it was read.
+    candidate: Option<(i64, u64)>,
+}
+
+impl LogPositions {
+    /// `commit_started_ms` is the start of the last confirmed commit.
+    fn record(&mut self, position: i64, now_ms: u64, commit_started_ms: u64) {
+        self.required = match self.candidate {
+            None => position,
+            Some((candidate, at_ms))
+                if commit_started_ms > at_ms || now_ms > at_ms + CUT_OFF_MAX_MS =>
+            {
+                candidate
+            }
+            Some(_) => return,
+        };
+        self.candidate = Some((position, now_ms));
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Standbys {
     idle: Mutex<Vec<Connection>>,
-    /// The primary's position in its log at the last two checks, the older first. A standby that
-    /// has not reached the older one is not used.
-    positions: Mutex<[i64; 2]>,
+    positions: Mutex<LogPositions>,
     /// The monotonic time of the primary's last confirmed commit, in milliseconds.
     confirmed_ms: AtomicU64,
     /// The same for the last read that a standby has served.
@@ -63,16 +89,11 @@ impl Postgres {
     pub(crate) fn record_position(&self, tx: &Transaction<'_>) -> Result<(), StoreError> {
         let sql = "SELECT CAST(pg_current_wal_flush_lsn() - '0/0' AS BIGINT)";
         let (position,) = tx.first(sql, params![])?.unwrap_or_default();
-        let mut positions = self.standbys.positions.lock();
-        // The first check has no older one.
-        *positions = [
-            if positions[1] == 0 {
-                position
-            } else {
-                positions[1]
-            },
-            position,
-        ];
+        let commit_started_ms = self.lease.lock().1.saturating_sub(LEASE_MS);
+        self.standbys
+            .positions
+            .lock()
+            .record(position, self.now(), commit_started_ms);
         Ok(())
     }
 
@@ -80,7 +101,7 @@ impl Postgres {
     async fn check_standby(&self, connection: &mut Connection) -> Result<(), StoreError> {
         batch(connection, SETTINGS).await?;
         let sql = "SELECT 1 WHERE pg_is_in_recovery() AND pg_last_wal_replay_lsn() - '0/0' >= $1";
-        let position = self.standbys.positions.lock()[0];
+        let position = self.standbys.positions.lock().required;
         if first::<(i64,)>(connection, sql, params![position])
             .await?
             .is_none()
@@ -126,5 +147,28 @@ impl Postgres {
             pending_bytes: 0,
             access: Access::Standby,
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_position_is_required_only_when_standbys_can_have_it() {
+        let mut positions = LogPositions::default();
+        for (position, now_ms, commit_started_ms, required) in [
+            (10, 1_000, 0, 10),
+            (20, 2_000, 1_900, 10),
+            // The primary is cut off after 2,500 ms.
+            (30, 3_000, 2_500, 20),
+            (40, 4_000, 2_500, 20),
+            (50, 17_000, 2_500, 20),
+            // It still runs, so this server was only idle.
+            (60, 19_000, 2_500, 30),
+        ] {
+            positions.record(position, now_ms, commit_started_ms);
+            assert_eq!(positions.required, required, "{now_ms}");
+        }
     }
 }
