@@ -5,6 +5,7 @@ import json
 import pathlib
 import shutil
 import subprocess
+import sys
 import time
 import urllib.request
 
@@ -78,6 +79,12 @@ class Host(Node):
     def ready(self):
         return self.responds("/primary") or self.responds("/read-only-quorum")
 
+    def etcdctl(self, *words):
+        return sh(PACK / "etcdctl", "--endpoints", f"{self.address}:2379", *words)
+
+    def etcd_status(self):
+        return json.loads(self.etcdctl("endpoint", "status", "--write-out", "json"))[0]["Status"]
+
     def pids(self):
         return sh("ip", "netns", "pids", f"{self.net.tag}-{self.name}").split()
 
@@ -122,6 +129,16 @@ class StorageCluster(Cluster):
 
     def primary(self):
         return wait(lambda: next((host for host in self.hosts if host.responds("/primary")), None), "a primary")
+
+    def move_etcd_leader_from(self, host):
+        """Does what `hearth database maintain` does for the primary's machine. A new leader of etcd restarts all leases."""
+        status = host.etcd_status()
+        if status["leader"] == status["header"]["member_id"]:
+            other = next(one for one in self.hosts if one is not host)
+            host.etcdctl("move-leader", f"{other.etcd_status()['header']['member_id']:x}")
+            print(f"chaos: the leader of etcd moves from {host.name} to {other.name}", file=sys.stderr)
+            # The move itself extends the lease, until Patroni renews it.
+            time.sleep(2 * ELECTIONS["loop_wait"])
 
     def start_database(self):
         for host in self.hosts:

@@ -179,7 +179,8 @@ FAULTS = [
 
 
 def primary(cluster):
-    return cluster.primary()
+    cluster.move_etcd_leader_from(host := cluster.primary())
+    return host
 
 
 def standby(cluster):
