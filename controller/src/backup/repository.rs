@@ -51,8 +51,8 @@ fn is_scrub_due(digest: Digest, last_s: i64, now_s: i64) -> bool {
     (turn_s - last_s - 1).rem_euclid(SCRUB_PERIOD_S) < now_s - last_s
 }
 
-/// Whether older backups are deleted, if all take `bytes` but only `limit` are allowed. `floor` remains
-/// in any case. Backups share most chunks, so the history is not given up for a gain that helps nobody.
+/// Whether to delete older backups when the repository has more `bytes` than its `limit`. `floor` is
+/// its size without them. They are deleted if the rest then fits, or if that frees over a quarter.
 fn is_worth_deleting(bytes: u64, floor: u64, limit: u64) -> bool {
     floor <= limit || bytes.saturating_sub(floor) > bytes / 4
 }
