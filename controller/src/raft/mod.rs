@@ -22,13 +22,13 @@
 //!
 //! The meaning of commands is in `crate::state`, and the permission to send them in `crate::api`.
 
+mod append_stream;
 mod codec;
 mod config;
 mod consensus;
 mod error;
 mod follow;
 mod group;
-mod heartbeats;
 mod machine;
 mod measurements;
 mod member_status;

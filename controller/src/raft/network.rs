@@ -22,8 +22,8 @@ use openraft::{RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
+use super::append_stream::AppendStream;
 use super::codec::{self, CodecError};
-use super::heartbeats::HeartbeatStream;
 use super::machine::StateStream;
 use super::peers::{Lane, Peers, request};
 use super::store::LogStore;
@@ -60,7 +60,7 @@ impl Network {
             recorded: node.addr.clone(),
             lane,
             common: CommonEntry::Unknown,
-            heartbeats: HeartbeatStream::default(),
+            appends: AppendStream::default(),
             exporter: self.exporter.clone(),
         }
     }
@@ -129,7 +129,7 @@ pub(super) struct Peer {
     recorded: String,
     lane: Lane,
     common: CommonEntry,
-    heartbeats: HeartbeatStream,
+    appends: AppendStream,
     exporter: StateExporter,
 }
 
@@ -200,17 +200,15 @@ impl Peer {
             leader_commit: rpc.leader_commit.as_ref().map(codec::log_id_to_pb),
         };
         let mut client = self.client(self.lane)?;
-        let mut heartbeats = std::mem::take(&mut self.heartbeats);
+        let mut appends = std::mem::take(&mut self.appends);
         let call = async {
-            if self.lane == Lane::Control
-                && let Some(reply) = heartbeats.send(&mut client, message.clone()).await
-            {
+            if let Some(reply) = appends.send(&mut client, message.clone()).await {
                 return Ok(Response::new(reply));
             }
             client.append_entries(request(message, timeout)).await
         };
         let reply = self.within(RPCTypes::AppendEntries, timeout, call).await;
-        self.heartbeats = heartbeats;
+        self.appends = appends;
         append_reply(reply?).map_err(malformed)
     }
 
