@@ -10,6 +10,7 @@
 
 mod context;
 mod limiter;
+mod span_fields;
 
 use std::fs::File;
 use std::io::{IsTerminal, Write};
@@ -33,6 +34,7 @@ use tracing_subscriber::{Layer, Registry};
 
 pub use self::context::{set_parent, traceparent};
 use self::limiter::RateLimited;
+use self::span_fields::AppendOnlyJsonFields;
 use crate::config::DocumentedOptions;
 use crate::stderr::LogLineQueue;
 
@@ -295,6 +297,7 @@ where
     let layer = tracing_subscriber::fmt::layer().with_writer(writer);
     if json {
         let layer = layer.json().flatten_event(true);
+        let layer = layer.fmt_fields(AppendOnlyJsonFields::default());
         layer.map_event_format(RateLimited::new).boxed()
     } else {
         let layer = layer.with_ansi(std::io::stderr().is_terminal());
@@ -389,6 +392,26 @@ mod tests {
         let line: serde_json::Value = serde_json::from_str(text.trim()).unwrap();
         assert_eq!(line["attempt"], 2);
         assert_eq!(line["message"], "event delivery failed");
+    }
+
+    #[test]
+    fn a_line_has_the_last_value_of_each_field_of_its_span() {
+        let buffer = LogBuffer::default();
+        let writer = buffer.clone();
+        let subscriber =
+            subscriber(&with_filter("info"), true, None, move || writer.clone()).unwrap();
+        with_subscriber(subscriber, || {
+            let empty = tracing::field::Empty;
+            let span = tracing::info_span!("request", id = empty, step = empty, none = empty);
+            span.record("id", "a \"}").record("none", None::<u8>);
+            for step in 0..500 {
+                span.record("step", step);
+            }
+            span.in_scope(|| tracing::info!("done"));
+        });
+        let line: serde_json::Value = serde_json::from_str(buffer.text().trim()).unwrap();
+        let expected = serde_json::json!({"name": "request", "id": "a \"}", "step": 499});
+        assert_eq!(line["span"], expected);
     }
 
     #[test]

@@ -76,10 +76,13 @@ impl<'a> TrackedRequest<'a> {
 
 impl Drop for TrackedRequest<'_> {
     fn drop(&mut self) {
-        self.span
-            .record("service", self.line.record.service)
-            .record("operation", self.line.record.operation)
-            .record("status", self.line.status);
+        // No line of the log follows in this span, so only an exporter reads these fields.
+        if tracing::span_enabled!(tracing::Level::DEBUG) {
+            self.span
+                .record("service", self.line.record.service)
+                .record("operation", self.line.record.operation)
+                .record("status", self.line.status);
+        }
         if let Some(call) = &self.line.record.call {
             self.app
                 .record_call(call, &self.line.request_id, self.line.status);
