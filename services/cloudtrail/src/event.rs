@@ -10,6 +10,9 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::parameters;
+use crate::record::{
+    EventRecord, SessionAttributes, SessionContext, SessionIssuer, TlsDetails, UserIdentity,
+};
 
 /// The operations that move data. AWS's event history does not have them either.
 const DATA_EVENTS: [(&str, &[&str]); 13] = [
@@ -224,19 +227,20 @@ pub struct CallOutcome<'a> {
 
 /// An event as it is stored.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct StoredEvent {
+pub(crate) struct StoredEvent<R = Value> {
     /// The [`search_term`] of each lookup attribute.
     pub(crate) terms: Vec<String>,
     pub(crate) username: Option<String>,
     /// The type and the name of each resource.
     pub(crate) resources: Vec<[String; 2]>,
-    pub(crate) record: Value,
+    pub(crate) record: R,
 }
 
 /// Returns the word by which the log store's filter finds the events with an attribute. It is a
 /// digest, so that no value needs escaping.
 pub(crate) fn search_term(key: &str, value: &str) -> String {
-    hex::encode(&Sha256::digest(format!("{key}={value}"))[..8])
+    let digest = Sha256::new().chain_update(key).chain_update("=");
+    hex::encode(&digest.chain_update(value).finalize()[..8])
 }
 
 fn shortened(text: &str) -> String {
@@ -346,21 +350,32 @@ impl ApiCall {
         }
     }
 
-    fn user_identity(&self) -> Value {
+    fn user_identity(&self) -> UserIdentity<'_> {
         let (caller, (kind, name)) = (&self.caller, self.user());
         if let Some(WebIdentityUser { provider, subject }) = &self.web_identity {
-            let id = format!("{provider}:{subject}");
-            return json!({"type": kind, "principalId": id, "userName": subject, "identityProvider": provider});
+            return UserIdentity {
+                kind,
+                principal_id: format!("{provider}:{subject}"),
+                user_name: Some(subject),
+                identity_provider: Some(provider),
+                ..UserIdentity::default()
+            };
         }
-        let mut identity = json!({
-            "type": kind,
-            "principalId": caller.user_id(),
-            "arn": caller.arn(),
-            "accountId": caller.account.as_str(),
-            "accessKeyId": self.access_key_id,
-            "userName": name.filter(|_| kind == "IAMUser"),
-            "invokedBy": caller.source.is_none().then_some(INTERNAL),
-        });
+        UserIdentity {
+            kind,
+            principal_id: caller.user_id(),
+            arn: Some(caller.arn()),
+            account_id: Some(caller.account.as_str()),
+            access_key_id: self.access_key_id.as_deref(),
+            user_name: name.filter(|_| kind == "IAMUser"),
+            identity_provider: None,
+            invoked_by: caller.source.is_none().then_some(INTERNAL),
+            session_context: self.session_context(),
+        }
+    }
+
+    fn session_context(&self) -> Option<SessionContext<'_>> {
+        let (caller, mut session) = (&self.caller, SessionContext::default());
         if let Identity::Role {
             name,
             id,
@@ -368,23 +383,21 @@ impl ApiCall {
             ..
         } = &caller.identity
         {
-            identity["sessionContext"] = without_nulls(json!({
-                "sessionIssuer": {
-                    "type": "Role",
-                    "principalId": id,
-                    "arn": caller.role_arn(),
-                    "accountId": caller.account.as_str(),
-                    "userName": name,
-                },
-                "sourceIdentity": attributes.source_identity,
-            }));
+            session.source_identity = attributes.source_identity.as_deref();
+            session.session_issuer = Some(SessionIssuer {
+                kind: "Role",
+                principal_id: id,
+                arn: caller.role_arn(),
+                account_id: caller.account.as_str(),
+                user_name: name,
+            });
         }
-        if let Some(issued_ms) = caller.issued_ms.filter(|at_ms| *at_ms > 0) {
-            let created = timestamp_in_seconds(issued_ms);
-            identity["sessionContext"]["attributes"] =
-                json!({"creationDate": created, "mfaAuthenticated": "false"});
-        }
-        without_nulls(identity)
+        let issued_ms = caller.issued_ms.filter(|at_ms| *at_ms > 0);
+        session.attributes = issued_ms.map(|issued_ms| SessionAttributes {
+            creation_date: timestamp_in_seconds(issued_ms),
+            mfa_authenticated: "false",
+        });
+        (session.session_issuer.is_some() || session.attributes.is_some()).then_some(session)
     }
 
     fn resources(&self) -> Vec<[String; 2]> {
@@ -418,47 +431,51 @@ impl ApiCall {
     }
 
     /// Returns the event for one of the call's recipients.
-    pub(crate) fn to_event(&self, outcome: CallOutcome<'_>, recipient: &AccountId) -> StoredEvent {
-        let source = self.caller.source;
-        let (event_source, is_read) = (
-            format!("{}.amazonaws.com", self.service),
-            is_read_only(&self.operation),
-        );
+    pub(crate) fn to_event<'a>(
+        &'a self,
+        outcome: CallOutcome<'a>,
+        recipient: &'a AccountId,
+    ) -> StoredEvent<EventRecord<'a>> {
+        let (source, is_read) = (self.caller.source, is_read_only(&self.operation));
         // The errors of external servers are known only by their status.
         let by_status = match outcome.status {
             499 => Some("ClientClosedRequest".to_owned()),
             status @ 400.. => Some(format!("Http{status}")),
             _ => None,
         };
-        let tls = source.and_then(|source| source.tls_version);
-        let mut record = without_nulls(json!({
-            "eventVersion": "1.09",
-            "userIdentity": self.user_identity(),
-            "eventTime": timestamp_in_seconds(outcome.unix_ms),
-            "eventSource": event_source,
-            "eventName": self.operation,
-            "awsRegion": outcome.region,
-            "sourceIPAddress": source.map_or_else(|| INTERNAL.to_owned(), |at| at.ip.to_canonical().to_string()),
-            "userAgent": self.user_agent.as_deref().map(shortened),
-            "errorCode": self.error_code.clone().or(by_status),
-            "errorMessage": self.error_message,
-            "requestID": outcome.request_id,
-            "eventID": outcome.event_id,
-            "readOnly": is_read,
-            "eventType": "AwsApiCall",
-            "managementEvent": true,
-            "recipientAccountId": recipient.as_str(),
-            "eventCategory": "Management",
-            "tlsDetails": tls.map(|version| json!({"tlsVersion": format!("TLSv{version}")})),
-        }));
-        record["requestParameters"] = self.parameters.clone();
-        record["responseElements"] = self.response.clone();
+        let tls_version = source.and_then(|source| source.tls_version);
+        let address = source.map(|source| source.ip.to_canonical().to_string());
+        let record = EventRecord {
+            event_version: "1.09",
+            user_identity: self.user_identity(),
+            event_time: timestamp_in_seconds(outcome.unix_ms),
+            event_source: [self.service, ".amazonaws.com"].concat(),
+            event_name: &self.operation,
+            aws_region: outcome.region,
+            source_ip_address: address.unwrap_or_else(|| INTERNAL.to_owned()),
+            user_agent: self.user_agent.as_deref().map(shortened),
+            error_code: self.error_code.clone().or(by_status),
+            error_message: self.error_message.as_deref(),
+            request_id: outcome.request_id,
+            event_id: outcome.event_id,
+            read_only: is_read,
+            event_type: "AwsApiCall",
+            management_event: true,
+            recipient_account_id: recipient.as_str(),
+            event_category: "Management",
+            tls_details: tls_version.map(|version| TlsDetails {
+                tls_version: format!("TLSv{version}"),
+            }),
+            request_parameters: &self.parameters,
+            response_elements: &self.response,
+        };
+
         let (username, resources) = (self.user().1, self.resources());
         let mut terms = vec![
             search_term("EventId", outcome.event_id),
             search_term("EventName", &self.operation),
-            search_term("EventSource", &event_source),
-            search_term("ReadOnly", &is_read.to_string()),
+            search_term("EventSource", &record.event_source),
+            search_term("ReadOnly", if is_read { "true" } else { "false" }),
         ];
         terms.extend(username.map(|name| search_term("Username", name)));
         terms.extend(

@@ -9,6 +9,7 @@ mod event;
 mod lookup;
 pub mod model;
 mod parameters;
+mod record;
 
 use std::sync::LazyLock;
 
