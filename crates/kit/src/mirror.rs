@@ -256,6 +256,16 @@ impl Mirror {
             .collect()
     }
 
+    /// Whether an account is known to have no document of a kind, which may be another service's.
+    pub fn has_none(&self, kind: &str, account: &AccountId) -> bool {
+        let state = self.state();
+        let own = state
+            .kinds
+            .get(kind)
+            .and_then(|of_kind| of_kind.documents.get(account));
+        state.is_complete && self.kinds.contains_key(kind) && own.is_none_or(|own| own.is_empty())
+    }
+
     /// Returns the version marker of an account's documents of one kind.
     pub fn mark<T: WatchedDocument>(&self, account: &AccountId) -> VersionMarker {
         let state = self.state();

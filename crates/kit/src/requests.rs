@@ -12,6 +12,10 @@ use serde_json::Value;
 
 use crate::{CallError, Context};
 
+/// The kinds of EventBridge's documents that consume events.
+pub const EVENT_RULE_KIND: &str = "events/rule";
+pub const EVENT_ARCHIVE_KIND: &str = "events/archive";
+
 /// The input of one operation.
 pub trait Request: Serialize + Sync {
     /// The service's name in credential scopes, such as `lambda`.
@@ -432,6 +436,14 @@ impl Context {
             let text = format!("The response to {} is invalid.", R::OPERATION);
             CallError::new("InternalFailure", text, 500)
         })
+    }
+
+    /// Whether an event on one of this account's buses may reach a rule or an archive. Otherwise a
+    /// service need not build it.
+    pub fn may_have_event_consumers(&self) -> bool {
+        let mirror = self.platform.mirror();
+        let has_none = |kind: &&str| mirror.has_none(kind, self.account());
+        ![EVENT_RULE_KIND, EVENT_ARCHIVE_KIND].iter().all(has_none)
     }
 
     /// Puts one event on a bus.

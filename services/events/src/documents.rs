@@ -80,7 +80,7 @@ impl Rule {
 }
 
 impl DocumentType for Rule {
-    const KIND: &'static str = "events/rule";
+    const KIND: &'static str = hearth_kit::requests::EVENT_RULE_KIND;
 }
 
 /// The parts of a rule that a gateway keeps in memory to match events.
@@ -133,7 +133,7 @@ pub(crate) struct Archive {
 }
 
 impl DocumentType for Archive {
-    const KIND: &'static str = "events/archive";
+    const KIND: &'static str = hearth_kit::requests::EVENT_ARCHIVE_KIND;
 }
 
 impl WatchedDocument for Archive {

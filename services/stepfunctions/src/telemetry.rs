@@ -189,6 +189,9 @@ async fn write_logs(cx: &Context, scope: &CallScope, events: &[Event]) {
 }
 
 async fn send_status(cx: &Context, execution: &Execution) {
+    if !cx.may_have_event_consumers() {
+        return;
+    }
     let mut description = executions::description(execution);
     let bytes = [&description.input, &description.output]
         .into_iter()
