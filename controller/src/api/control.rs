@@ -4,11 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use hearth_core::control::{ClusterSummary, ControlReply, ControlRequest, NodeSummary};
 use hearth_core::error::{Error, ErrorCode, Result};
 use hearth_core::ids::{AccountId, NodeId};
+use hearth_core::limits::BATCH_REQUESTS_MAX;
 use hearth_core::name::FunctionName;
+use hearth_core::store::DocumentQuery;
 use hearth_node::grpc;
 use hearth_node::net::{Caller, Peer};
 use hearth_node::tls::NodeRole;
@@ -17,6 +19,7 @@ use hearth_proto::{convert, status};
 use pb::cluster_admin_client::ClusterAdminClient;
 use pb::control_client::ControlClient;
 use pb::control_server::Control;
+use prost::Message as _;
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
@@ -33,6 +36,8 @@ const NEED_TIMEOUT: Duration = Duration::from_millis(NEED_DEADLINE_MS + 500);
 const ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for the leader's cluster status response.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The size of a batch's responses from which further reads are left to calls of their own.
+const BATCH_RESPONSE_BYTES: usize = 1 << 20;
 /// The most unbacked reservations in a response, which then has about 2 MB.
 const UNBACKED_MAX: usize = 10_000;
 
@@ -69,6 +74,38 @@ impl Control for ControlService {
         let token = (!token.is_empty()).then_some(token);
         let response = self.operations.execute(request, token).await;
         Ok(Response::new(convert::encode_response(&response)))
+    }
+
+    async fn execute_batch(
+        &self,
+        batch: Request<pb::ControlBatchRequest>,
+    ) -> Result<Response<pb::ControlBatchReply>, Status> {
+        let calls = batch.into_inner().calls;
+        if calls.len() > BATCH_REQUESTS_MAX {
+            return Err(Status::invalid_argument("the batch is too long"));
+        }
+        let mut responses = vec![pb::ControlResponse::default(); calls.len()];
+        let (mut reads, mut writes) = (Vec::new(), Vec::new());
+        for (call, response) in calls.into_iter().zip(&mut responses) {
+            match convert::decode_request(&call) {
+                Ok(ControlRequest::QueryDocuments { account, query }) => {
+                    reads.push((account, query, response));
+                }
+                Ok(request @ ControlRequest::Transact { .. })
+                    if (1..=TOKEN_MAX).contains(&call.token.len()) =>
+                {
+                    writes.push(async move {
+                        let result = self.operations.execute(request, Some(call.token)).await;
+                        *response = convert::encode_response(&result);
+                    });
+                }
+                // Harmless: the gateway then calls `Execute`, which also returns the error.
+                Ok(_) | Err(_) => {}
+            }
+        }
+        join(self.read_all(reads), join_all(writes)).await;
+        let leader = Some(self.operations.consensus.leader_hint());
+        Ok(Response::new(pb::ControlBatchReply { responses, leader }))
     }
 
     async fn need_capacity(
@@ -112,6 +149,25 @@ impl Control for ControlService {
 }
 
 impl ControlService {
+    /// Responds to queries after one confirmation of the leader, until the responses are large.
+    async fn read_all(&self, reads: Vec<(AccountId, DocumentQuery, &mut pb::ControlResponse)>) {
+        if reads.is_empty() {
+            return;
+        }
+        let (confirmation, mut bytes) = (self.operations.confirm_reads().await, 0);
+        for (account, query, response) in reads {
+            let result = match &confirmation {
+                Ok(reader) => Ok(ControlReply::Documents(reader.query(&account, &query))),
+                Err(error) => Err(error.clone()),
+            };
+            *response = convert::encode_response(&result);
+            bytes += response.encoded_len();
+            if bytes > BATCH_RESPONSE_BYTES {
+                return;
+            }
+        }
+    }
+
     /// Returns the cluster's status. The leader is asked, because only it knows the health of the
     /// workers. If there is no leader, this controller responds from its copy of the replicated
     /// state.

@@ -10,7 +10,7 @@ use hearth_core::ids::{AccountId, Digest, UnixMs};
 use hearth_core::limits;
 use hearth_core::name::FunctionName;
 use hearth_core::planted::{self, PlantedBug};
-use hearth_core::store::{Secret, Transaction};
+use hearth_core::store::{DocumentQuery, Page, Secret, Transaction};
 use hearth_node::clock::SharedClock;
 use hearth_node::random::SharedRandom;
 
@@ -41,7 +41,28 @@ pub(crate) struct Operations {
     pub(crate) state_max_bytes: u64,
 }
 
+/// The proof that this controller has all writes that were complete when it was requested.
+#[derive(Debug)]
+pub(super) struct ConfirmedReader<'a>(&'a Operations);
+
+impl ConfirmedReader<'_> {
+    /// Returns an account's documents, with their secret parts decrypted.
+    pub(super) fn query(&self, account: &AccountId, query: &DocumentQuery) -> Page {
+        let read = |m: &ReplicatedState| m.state().documents.query(account, query);
+        let mut page = self.0.consensus.read(read);
+        self.0.environments.decrypt_documents(account, &mut page);
+        page
+    }
+}
+
 impl Operations {
+    /// Waits until documents can be read linearizably.
+    pub(super) async fn confirm_reads(&self) -> Result<ConfirmedReader<'_>> {
+        self.environments.wait_for_keys().await?;
+        self.barrier().await?;
+        Ok(ConfirmedReader(self))
+    }
+
     /// Executes any operation except `ClusterStatus`, which needs the leader's soft state. If an
     /// idempotency `token` is given, a write is executed only once, however often it is retried.
     pub(crate) async fn execute(
@@ -49,20 +70,17 @@ impl Operations {
         request: ControlRequest,
         token: Option<String>,
     ) -> Result<ControlReply> {
+        if let ControlRequest::QueryDocuments { account, query } = &request {
+            let page = self.confirm_reads().await?.query(account, query);
+            return Ok(ControlReply::Documents(page));
+        }
         self.environments.wait_for_keys().await?;
         let request = self.environments.encrypt_request(request, &self.random);
         if has_plain_secret(&request) {
             let text = "The controllers have no key to encrypt secrets with. Set [environments] key in their options.";
             return Err(Error::invalid(text));
         }
-        let owner = match &request {
-            ControlRequest::QueryDocuments { account, .. } => Some(account.clone()),
-            _ => None,
-        };
-        let mut reply = self.execute_encrypted(request, token).await?;
-        if let (ControlReply::Documents(page), Some(account)) = (&mut reply, owner) {
-            self.environments.decrypt_documents(&account, page);
-        }
+        let reply = self.execute_encrypted(request, token).await?;
         Ok(self.environments.decrypt_reply(reply))
     }
 
@@ -368,9 +386,6 @@ fn execute_read(state: &State, request: &ControlRequest) -> Result<ControlReply>
             let (versions, more) = state.list_dependents(account, arn, after.as_ref(), *limit);
             Ok(ControlReply::Dependents { versions, more })
         }
-        ControlRequest::QueryDocuments { account, query } => Ok(ControlReply::Documents(
-            state.documents.query(account, query),
-        )),
         ControlRequest::GetAccount { account } => Ok(ControlReply::Account(state.account(account))),
         ControlRequest::UpdateFunctionCode {
             account,
@@ -393,6 +408,7 @@ fn execute_read(state: &State, request: &ControlRequest) -> Result<ControlReply>
         | ControlRequest::ChangeAttached { .. }
         | ControlRequest::Transact { .. }
         | ControlRequest::WithDocuments { .. }
+        | ControlRequest::QueryDocuments { .. }
         | ControlRequest::PlaceFunctions { .. }
         | ControlRequest::GetProvisioned { .. }
         | ControlRequest::ListUnbackedReservations { .. }

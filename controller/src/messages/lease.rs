@@ -14,9 +14,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use hearth_core::error::{Error, ErrorCode};
 use hearth_core::ids::{NodeId, UnixMs};
+use hearth_core::limits::MESSAGE_CHANGES_MAX;
 use hearth_core::messages::{
-    Command, LeaseFilter, LeaseId, Message, MessageChange, MessagePhase, MessageStep, RoundRobin,
-    Target,
+    Command, LeaseFilter, LeaseId, Message, MessageChange, MessagePhase, MessageStep, Reply,
+    RoundRobin, Target,
 };
 use hearth_core::planted::{self, PlantedBug};
 use hearth_node::clock::SharedClock;
@@ -26,13 +27,13 @@ use tokio::sync::{Mutex, RwLock, oneshot, watch};
 use tracing::info;
 
 use super::grace::LeaseGrace;
-use super::machine::MessageMachine;
+use super::machine::{CommandBatch, CommittedBatch, MessageMachine};
 use super::retry_elsewhere_error;
 use crate::raft::Consensus;
 use crate::skipped::log_retry;
 
 /// Maximum messages per batch: 64 MiB of payloads, if all are of the largest size.
-const COUNT_MAX: usize = 64;
+pub(super) const COUNT_MAX: usize = 64;
 /// Shortest and longest lease, milliseconds.
 const LEASE_MS: std::ops::RangeInclusive<u64> = 1_000..=300_000;
 /// The longest lease for a consumer that reads a single target, milliseconds. It is the maximum
@@ -81,6 +82,32 @@ impl Iterator for LeasedBatch {
     }
 }
 
+/// The outcome of commands that may lease messages.
+#[derive(Debug)]
+pub(super) struct CommittedLeases {
+    pub(super) batch: CommittedBatch,
+    /// The messages of all commands, in their order.
+    pub(super) leased: LeasedBatch,
+}
+
+impl CommittedLeases {
+    pub(super) fn without_messages(batch: CommittedBatch) -> Self {
+        let leased = LeasedBatch {
+            messages: Vec::new().into_iter(),
+            taken: watch::Sender::default(),
+        };
+        Self { batch, leased }
+    }
+}
+
+/// Returns the end of a lease that a consumer of a single target requests.
+pub(super) fn end_of_target_lease(lease_ms: u64, now: UnixMs) -> UnixMs {
+    if planted::is_planted(PlantedBug::HeldMessageLeased) {
+        return now;
+    }
+    UnixMs(now.0.saturating_add(lease_ms.min(LEASE_OF_TARGET_MAX_MS)))
+}
+
 /// Grants leases on the messages of one Raft group, while this controller leads that group. Clones
 /// share the state.
 #[derive(Clone, Debug)]
@@ -117,7 +144,7 @@ struct ConsumerQueue {
     /// Sequence numbers of the messages whose leases are being committed, so that no other consumer
     /// chooses them. Only per-target queues use this set, because their consumers do not wait for
     /// each other's commits.
-    leasing: StdMutex<BTreeSet<u64>>,
+    leasing: watch::Sender<BTreeSet<u64>>,
 }
 
 /// A guard that marks messages, by sequence number, while their leases are being committed.
@@ -126,15 +153,16 @@ struct LeasingGuard<'l>(&'l ConsumerQueue, Vec<u64>);
 impl<'l> LeasingGuard<'l> {
     fn begin(line: &'l ConsumerQueue, chosen: &[LeaseId]) -> Self {
         let numbers: Vec<u64> = chosen.iter().map(|lease| lease.number).collect();
-        line.leasing.lock().extend(&numbers);
+        line.leasing.send_modify(|leasing| leasing.extend(&numbers));
         Self(line, numbers)
     }
 }
 
 impl Drop for LeasingGuard<'_> {
     fn drop(&mut self) {
-        let mut leasing = self.0.leasing.lock();
-        self.1.iter().for_each(|number| _ = leasing.remove(number));
+        self.0.leasing.send_modify(|leasing| {
+            self.1.iter().for_each(|number| _ = leasing.remove(number));
+        });
     }
 }
 
@@ -218,18 +246,21 @@ impl Leases {
         };
         let mut applied = self.consensus.watch_applied();
         let mut leadership = self.consensus.watch_leadership();
+        let mut leasing = line.leasing.subscribe();
         loop {
             applied.mark_unchanged();
             leadership.mark_unchanged();
             self.grace.ensure_granted().await?;
             let mut order = line.order.lock().await;
             let now = UnixMs(self.clock.unix_ms());
-            self.check_in_flight(&query.want, now)?;
-            query.want.except = line.leasing.lock().clone();
+            if let Some(target) = &query.want.only {
+                self.check_in_flight(target, now)?;
+            }
+            query.want.except = leasing.borrow_and_update().clone();
             let (chosen, due) = self.choose(&mut order, &query.want, now);
             if !chosen.is_empty() {
-                let leasing = query.want.only.as_ref();
-                let _leasing = leasing.map(|_| LeasingGuard::begin(&line, &chosen));
+                let only = query.want.only.as_ref();
+                let _leasing = only.map(|_| LeasingGuard::begin(&line, &chosen));
                 let _order = match query.want.only {
                     None => Some(order),
                     Some(_) => {
@@ -238,7 +269,9 @@ impl Leases {
                         None
                     }
                 };
-                let leased = self.lease(&query, chosen, now).await?;
+                let command = self.lease_command(&query, &chosen, now);
+                let committed = self.commit_and_deliver(vec![(command, Bytes::new())]);
+                let leased = committed.await?.leased;
                 if !leased.messages.as_slice().is_empty() {
                     return Ok(Some(leased));
                 }
@@ -250,6 +283,7 @@ impl Leases {
             tokio::select! {
                 _ = applied.changed() => {}
                 _ = leadership.changed() => {}
+                _ = leasing.changed() => {}
                 () = tokio::time::sleep(until_due.unwrap_or(WAIT_MAX)) => {}
                 error = &mut interruption => return Err(error),
                 () = &mut over => return Ok(None),
@@ -257,11 +291,28 @@ impl Leases {
         }
     }
 
-    /// Checks that the target has not reached its limit of leased (in-flight) messages.
-    fn check_in_flight(&self, want: &LeaseFilter, now: UnixMs) -> Result<(), Error> {
-        let Some(target) = &want.only else {
-            return Ok(());
+    /// Whether this controller may lease messages now: it leads a majority, and is not stopping.
+    pub(super) async fn may_grant(&self) -> bool {
+        // Harmless: the consumer then calls `next`, which returns the error.
+        !self.shutdown.token().is_cancelled() && self.grace.ensure_granted().await.is_ok()
+    }
+
+    /// Whether a `Receive` would find a message in the current state.
+    pub(super) fn finds_message(&self, command: &Command) -> bool {
+        let Command::Receive { target, now, .. } = command else {
+            return false;
         };
+        let want = LeaseFilter {
+            only: Some(target.clone()),
+            count: 1,
+            ..LeaseFilter::default()
+        };
+        let first = |m: &MessageMachine| RoundRobin::default().choose(m.group(), &want, *now);
+        !self.consensus.read(first).is_empty()
+    }
+
+    /// Checks that the target has not reached its limit of leased (in-flight) messages.
+    pub(super) fn check_in_flight(&self, target: &Target, now: UnixMs) -> Result<(), Error> {
         let is_full =
             |machine: &MessageMachine| machine.group().has_leased(target, IN_FLIGHT_MAX, now);
         if self.consensus.read(is_full) {
@@ -298,26 +349,40 @@ impl Leases {
         })
     }
 
-    /// Leases messages in a separate task, which releases them if the consumer disconnects before
-    /// the lease is committed. Otherwise no other consumer would get those messages until the lease
-    /// expired.
-    async fn lease(
+    /// Returns the command that leases the chosen messages.
+    fn lease_command(&self, query: &LeaseQuery, chosen: &[LeaseId], now: UnixMs) -> Command {
+        let until = match &query.want.only {
+            Some(_) => end_of_target_lease(query.lease_ms, now),
+            None => {
+                let lease_ms = query.lease_ms.clamp(*LEASE_MS.start(), *LEASE_MS.end());
+                UnixMs(now.0.saturating_add(lease_ms))
+            }
+        };
+        let holder = query.holder;
+        match &query.want.only {
+            // A gateway's batch may take some of the chosen messages first. To lease the others
+            // would then break the order of a FIFO group, so the state machine chooses again.
+            Some(target) if self.consensus.accepts_batches() => Command::Receive {
+                target: target.clone(),
+                count: chosen.len(),
+                max_bytes: u64::MAX,
+                holder,
+                until,
+                now,
+            },
+            _ => command_for_all(chosen, &MessageStep::Lease { holder, until }, now),
+        }
+    }
+
+    /// Commits commands that lease messages. A separate task does that, and releases the messages if
+    /// the consumer disconnects meanwhile. Otherwise no other consumer would get them until the
+    /// leases expired.
+    pub(super) async fn commit_and_deliver(
         &self,
-        query: &LeaseQuery,
-        chosen: Vec<LeaseId>,
-        now: UnixMs,
-    ) -> Result<LeasedBatch, Error> {
-        let lease_ms = match &query.want.only {
-            Some(_) if planted::is_planted(PlantedBug::HeldMessageLeased) => 0,
-            Some(_) => query.lease_ms.min(LEASE_OF_TARGET_MAX_MS),
-            None => query.lease_ms.clamp(*LEASE_MS.start(), *LEASE_MS.end()),
-        };
-        let step = MessageStep::Lease {
-            holder: query.holder,
-            until: UnixMs(now.0.saturating_add(lease_ms)),
-        };
+        commands: CommandBatch,
+    ) -> Result<CommittedLeases, Error> {
         let (consumer, response) = oneshot::channel();
-        let leasing = self.clone().lease_and_deliver(chosen, step, now, consumer);
+        let leasing = self.clone().lease_and_deliver(commands, consumer);
         self.shutdown.spawn("lease of messages", leasing);
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await;
         response
@@ -328,20 +393,19 @@ impl Leases {
     /// Leases messages for a consumer, and releases those that it never takes.
     async fn lease_and_deliver(
         self,
-        chosen: Vec<LeaseId>,
-        step: MessageStep,
-        now: UnixMs,
-        consumer: oneshot::Sender<Result<LeasedBatch, Error>>,
+        commands: CommandBatch,
+        consumer: oneshot::Sender<Result<CommittedLeases, Error>>,
     ) {
-        let messages = match self.commit(&chosen, &step, now).await {
-            Ok(messages) => messages,
+        let (batch, messages) = match self.commit(commands).await {
+            Ok(committed) => committed,
             // Harmless: a send failure only means that the consumer has disconnected.
             Err(error) => return drop(consumer.send(Err(error))),
         };
         let leases: Vec<LeaseId> = messages.iter().map(|(one, _)| one.lease_id()).collect();
         let (taken, mut so_far) = watch::channel(0);
         let messages = messages.into_iter();
-        drop(consumer.send(Ok(LeasedBatch { messages, taken })));
+        let leased = LeasedBatch { messages, taken };
+        drop(consumer.send(Ok(CommittedLeases { batch, leased })));
         // Wait until the consumer drops the batch, which closes this channel. Its last value is the
         // number of messages that the consumer took.
         while so_far.changed().await.is_ok() {}
@@ -352,58 +416,71 @@ impl Leases {
     /// Releases leased messages. They become due at once, and the lease does not count as a
     /// delivery attempt.
     async fn release(&self, leases: &[LeaseId]) {
-        if leases.is_empty() {
-            return;
-        }
         let now = UnixMs(self.clock.unix_ms());
         let step = MessageStep::Return {
             due: now,
             counts: false,
             reason: None,
         };
-        let returned = self
-            .consensus
-            .change(command_for_all(leases, &step, now))
-            .await;
-        if let Err(error) = returned {
-            log_retry(
-                &error,
-                "messages without a consumer are delivered again after their leases",
-            );
+        for some in leases.chunks(MESSAGE_CHANGES_MAX) {
+            let returned = self.consensus.change(command_for_all(some, &step, now));
+            if let Err(error) = returned.await {
+                let what = "messages without a consumer are delivered again after their leases";
+                return log_retry(&error, what);
+            }
         }
     }
 
-    /// Commits the leases, and returns the messages that got one, with their payloads.
+    /// Commits the commands, and returns the messages that got a lease, with their payloads.
     async fn commit(
         &self,
-        chosen: &[LeaseId],
-        step: &MessageStep,
-        now: UnixMs,
-    ) -> Result<Vec<(Message, Bytes)>, Error> {
+        commands: CommandBatch,
+    ) -> Result<(CommittedBatch, Vec<(Message, Bytes)>), Error> {
         let _in_progress = self.commits.read().await;
-        let command = command_for_all(chosen, step, now);
         let shutdown = async {
             self.shutdown.cancelled().await;
             tokio::time::sleep(SHUTDOWN_TIMEOUT).await;
         };
-        let epoch = tokio::select! {
-            index = self.consensus.commit_within(&command, COMMIT_TIMEOUT) => index?,
+        let batch = tokio::select! {
+            batch = self.consensus.commit_leases(&commands, COMMIT_TIMEOUT) => batch?,
             () = shutdown => return Err(retry_elsewhere_error(ENDS)),
         };
-        // If the leadership has moved meanwhile, the new leader has applied the command first.
-        if let Err(error) = self.consensus.wait_until_applied(epoch).await {
-            let leases = chosen.iter().map(|&lease| LeaseId { epoch, ..lease });
-            self.release(&Vec::from_iter(leases)).await;
+        let leases = granted_leases(&commands, &batch);
+
+        // If the leadership has moved meanwhile, the new leader has applied the entry first.
+        if let Err(error) = self.consensus.wait_until_applied(batch.index).await {
+            self.release(&leases).await;
             return Err(retry_elsewhere_error(&error.to_string()));
         }
-        Ok(self.consensus.read(|machine| {
-            let numbers = chosen.iter().map(|lease| lease.number);
-            let messages = numbers.filter_map(|number| machine.message(number));
-            // Skip messages with a different lease epoch: another leader leased them first.
-            let leased = messages.filter(|(message, _)| message.epoch == epoch);
-            leased.collect()
-        }))
+        let messages = self.consensus.read(|machine| {
+            // Skip a message with a later lease. A visibility timeout of 0 allows that.
+            let read = |lease: &LeaseId| {
+                let found = machine.message(lease.number);
+                found.filter(|(message, _)| message.epoch == lease.epoch)
+            };
+            leases.iter().filter_map(read).collect()
+        });
+        Ok((batch, messages))
     }
+}
+
+/// Returns the leases that committed commands have created.
+fn granted_leases(commands: &[(Command, Bytes)], batch: &CommittedBatch) -> Vec<LeaseId> {
+    let mut leases = Vec::new();
+    for (epoch, ((command, _), reply)) in (batch.first..).zip(commands.iter().zip(&batch.replies)) {
+        let lease = |number| LeaseId { number, epoch };
+        match (command, reply) {
+            (_, Reply::Leased(numbers)) => leases.extend(numbers.iter().copied().map(lease)),
+            (Command::Change { changes, .. }, Reply::Changed(applied)) => {
+                let granted = changes.iter().zip(applied).filter(|(change, is_applied)| {
+                    **is_applied && matches!(change.step, MessageStep::Lease { .. })
+                });
+                leases.extend(granted.map(|(change, _)| lease(change.lease.number)));
+            }
+            _ => {}
+        }
+    }
+    leases
 }
 
 /// Builds a command that applies the same state change (`step`) to all of the leased messages.
@@ -457,7 +534,7 @@ mod tests {
             },
             now: UnixMs(1),
         };
-        let (_, reply) = consensus.commit(&append, Bytes::new()).await.unwrap();
+        let (_, reply) = consensus.commit(append, Bytes::new()).await.unwrap();
         assert_eq!(reply, Reply::Kept);
         let clock = SystemClock::shared();
         let shutdown = Shutdown::new(Health::default());

@@ -40,17 +40,6 @@ pub(crate) struct MessageLog {
     pub(crate) disk_limit: Arc<AtomicU64>,
 }
 
-/// Returns the number of the group that holds a target's messages, out of `groups` groups. The
-/// mapping must never change, so that all messages of a target stay in one group.
-fn group_of(target: &Target, groups: usize) -> usize {
-    let mut hash = crc32fast::Hasher::new();
-    for part in [target.account.as_str(), &target.key.kind, &target.key.name] {
-        hash.update(part.as_bytes());
-        hash.update(&[0]);
-    }
-    usize::try_from(hash.finalize()).expect("a checksum has 32 bits") % groups.max(1)
-}
-
 impl MessageLog {
     /// Returns the limits now. A command carries the limits of the controller that proposes it, so
     /// all replicas decide alike, whatever their disks.
@@ -128,7 +117,7 @@ impl MessageLog {
 
     /// Returns the number of a target's group.
     pub(super) fn group_of(&self, target: &Target) -> usize {
-        group_of(target, self.groups.len())
+        target.group(u32::try_from(self.groups.len()).unwrap_or(u32::MAX)) as usize
     }
 
     /// Waits until this controller has applied everything that was committed before the call.
@@ -157,7 +146,8 @@ impl MessageLog {
         self.check(message)
     }
 
-    fn check(&self, message: &NewMessage) -> Result<GroupCapacity, AppendRejection> {
+    /// Does the same as [`Self::available_space`], with the state that this controller has now.
+    pub(super) fn check(&self, message: &NewMessage) -> Result<GroupCapacity, AppendRejection> {
         let at = self.group_of(&message.target);
         let (mut here, mut elsewhere) = (LogUsage::default(), LogUsage::default());
         for (n, group) in self.groups.iter().enumerate() {
@@ -187,7 +177,11 @@ impl MessageLog {
                 },
                 capacity => capacity?,
             };
-            group.check(message, capacity).map(|()| capacity)
+            // The ids of a queue's messages are random, so looking for one would be in vain.
+            if message.queue_options.is_some() && group.check_capacity(message, capacity).is_ok() {
+                return Ok(capacity);
+            }
+            group.check(message, capacity).map(|_| capacity)
         })
     }
 
@@ -212,7 +206,7 @@ mod tests {
         let of = |name: &str| {
             let account = "123456789012".parse().unwrap();
             let key = Key::new("lambda/function", name);
-            group_of(&Target { account, key }, 4)
+            Target { account, key }.group(4) as usize
         };
         assert_eq!(["f", "g", "hello"].map(of), [1, 0, 3]);
         let mut counts = [0; 4];

@@ -25,8 +25,25 @@ use crate::raft::{
     StateStream, WriteSnapshot,
 };
 
-/// The format of snapshots.
-const FORMAT: u32 = 1;
+/// The level that adds batches and `Command::Receive`.
+const BATCH_LEVEL: u32 = 2;
+/// The newest format of snapshots. A state has it from its first batch on, because an earlier release
+/// would give its next message a number that is in use.
+const FORMAT: u32 = 2;
+
+/// Commands with their payloads, which are one entry of the log.
+pub(super) type CommandBatch = Vec<(Command, Bytes)>;
+
+/// The outcome of a [`CommandBatch`].
+#[derive(Debug)]
+pub(super) struct CommittedBatch {
+    /// The index of the entry.
+    pub(super) index: u64,
+    /// The position of the first command. The others follow it.
+    pub(super) first: u64,
+    /// One for each command.
+    pub(super) replies: Vec<Reply>,
+}
 
 /// The Raft state machine of one group of the message log.
 #[derive(derive_more::Debug)]
@@ -60,10 +77,10 @@ impl DiskState {
     }
 }
 
-/// Returns the body of a snapshot, for a database that is durable up to the command `applied`.
-pub(super) fn checkpoint(applied: u64) -> Vec<u8> {
+/// Returns the body of a snapshot, for a database that is durable up to the entry `applied`.
+pub(super) fn checkpoint(applied: u64, position: Option<u64>) -> Vec<u8> {
     let snapshot = pb::MessageLogSnapshot {
-        format_version: FORMAT,
+        format_version: position.map_or(1, |_| FORMAT),
         applied,
     };
     snapshot.encode_to_vec()
@@ -99,19 +116,48 @@ impl StateSink<MessageMachine> for PeerState {
     }
 }
 
-/// Encodes a command for the log.
-fn record(command: &Command, payload: Bytes) -> Bytes {
-    let command = serde_json::to_vec(command).expect("commands have no failing serializers");
-    let command = command.into();
-    pb::MessageLogRecord { command, payload }
-        .encode_to_vec()
-        .into()
+fn json(command: &Command) -> Bytes {
+    let mut text = Vec::with_capacity(512);
+    serde_json::to_writer(&mut text, command).expect("commands have no failing serializers");
+    text.into()
 }
 
-fn read(record: &[u8]) -> Result<(Command, Bytes), String> {
+/// Encodes commands for the log. Without `is_batch` there is one, in the form of level 1.
+fn record(commands: &[(Command, Bytes)], is_batch: bool) -> Bytes {
+    let mut record = pb::MessageLogRecord::default();
+    match commands {
+        [(command, payload)] if !is_batch => {
+            (record.command, record.payload) = (json(command), payload.clone());
+        }
+        _ => {
+            let encode = |(command, payload): &(Command, Bytes)| pb::MessageLogCommand {
+                command: json(command),
+                payload: payload.clone(),
+            };
+            record.batch = commands.iter().map(encode).collect();
+        }
+    }
+    record.encode_to_vec().into()
+}
+
+/// The content of an entry of the log.
+enum LogRecord {
+    Single(Box<Command>, Bytes),
+    Batch(CommandBatch),
+}
+
+fn read(record: &[u8]) -> Result<LogRecord, String> {
+    // The fields are slices of this one copy.
+    let record = Bytes::copy_from_slice(record);
     let record = pb::MessageLogRecord::decode(record).map_err(|error| error.to_string())?;
-    let command = serde_json::from_slice(&record.command).map_err(|error| error.to_string())?;
-    Ok((command, record.payload))
+    let parse = |json: &[u8]| serde_json::from_slice(json).map_err(|error| error.to_string());
+    if record.batch.is_empty() {
+        let command = Box::new(parse(&record.command)?);
+        return Ok(LogRecord::Single(command, record.payload));
+    }
+    let commands = record.batch.into_iter();
+    let commands = commands.map(|one| Ok((parse(&one.command)?, one.payload)));
+    commands.collect::<Result<_, _>>().map(LogRecord::Batch)
 }
 
 impl MessageMachine {
@@ -129,6 +175,12 @@ impl MessageMachine {
     /// Returns the state of the group's messages.
     pub(crate) fn group(&self) -> &MessageGroupState<DiskStore> {
         &self.state.group
+    }
+
+    /// Returns a position that no applied command exceeds, and that all later commands do.
+    pub(super) fn last_position(&self) -> u64 {
+        let store = self.group().store();
+        store.position().unwrap_or_else(|| store.applied())
     }
 
     /// Returns a message with its payload.
@@ -172,16 +224,29 @@ impl MessageMachine {
 }
 
 impl Machine for MessageMachine {
-    const LEVEL: u32 = 1;
+    const LEVEL: u32 = BATCH_LEVEL;
     const IS_ON_DISK: bool = true;
+
+    fn proven_level(&self) -> u32 {
+        self.group().store().position().map_or(0, |_| BATCH_LEVEL)
+    }
 
     fn apply(&mut self, index: u64, record: &[u8]) -> Vec<u8> {
         self.brought = self.brought.saturating_add(record.len() as u64);
         if index <= self.state.applied() {
             return Vec::new();
         }
-        let reply = match read(record) {
-            Ok((command, payload)) => self.state.group.apply(index, command, &payload),
+        let last = self.group().store().position();
+        let first = last.map_or(index, |last| index.max(last + 1));
+        let (replies, position) = match read(record) {
+            Ok(LogRecord::Single(command, payload)) => {
+                let reply = self.state.group.apply(first, *command, &payload);
+                (vec![reply], last.map(|_| first))
+            }
+            Ok(LogRecord::Batch(commands)) => {
+                let last = first + commands.len() as u64 - 1;
+                (self.state.group.apply_all(first, commands), Some(last))
+            }
             Err(error) => {
                 let reason = format!(
                     "record {index} of the message log is of a later release, upgrade this controller: {error}"
@@ -191,11 +256,16 @@ impl Machine for MessageMachine {
                 return Vec::new();
             }
         };
-        self.group().store().complete(index);
+        self.group().store().complete(index, position);
         if self.broken.borrow().is_some() {
             return Vec::new();
         }
-        serde_json::to_vec(&reply).expect("replies have no failing serializers")
+        // Before the first batch, a controller of level 1 may have proposed the command.
+        let reply = match position {
+            Some(_) => serde_json::to_vec(&(first, replies)),
+            None => serde_json::to_vec(&replies[0]),
+        };
+        reply.expect("replies have no failing serializers")
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -204,21 +274,23 @@ impl Machine for MessageMachine {
 
     fn freeze(&self) -> WriteSnapshot {
         let (engine, applied) = (self.group().store().flush(), self.state.applied());
+        let position = self.group().store().position();
         Box::new(move || {
             // A panic stops Raft. It must not purge its log up to a state that is not durable.
             let engine = engine.expect("the store of messages works");
             engine.sync().expect("the store of messages can be synced");
-            checkpoint(applied)
+            checkpoint(applied, position)
         })
     }
 
     fn thaw(bytes: &[u8]) -> Result<StateInstaller<Self>, RestoreError> {
         let stored = pb::MessageLogSnapshot::decode(bytes);
         let stored = stored.map_err(|error| RestoreError(error.to_string()))?;
-        if stored.format_version != FORMAT {
+        if !(1..=FORMAT).contains(&stored.format_version) {
             let found = stored.format_version;
-            let text =
-                format!("it has format {found}, but this release supports only format {FORMAT}");
+            let text = format!(
+                "it has format {found}, but this release supports only formats up to {FORMAT}"
+            );
             return Err(RestoreError(text));
         }
         Ok(Box::new(move |machine: &mut Self| {
@@ -267,22 +339,35 @@ impl Machine for MessageMachine {
 }
 
 impl Consensus<MessageMachine> {
-    /// Commits a command, and returns its log index and its reply. If the outcome is unknown, the
+    /// Whether all members can read batches and `Command::Receive`.
+    pub(super) fn accepts_batches(&self) -> bool {
+        self.level() >= BATCH_LEVEL
+    }
+
+    /// Commits a command, and returns its position and its reply. If the outcome is unknown, the
     /// command is proposed again. That is safe because a repeated message is stored only once, and
     /// a state change is applied only once per lease.
     pub(super) async fn commit(
         &self,
-        command: &Command,
+        command: Command,
         payload: Bytes,
     ) -> Result<(u64, Reply), Error> {
-        decode_reply(self.propose_idempotent(record(command, payload)).await)
+        let proposed = self.propose_idempotent(record(&[(command, payload)], false));
+        let mut committed = decode_reply(proposed.await, 1)?;
+        Ok((committed.first, committed.replies.swap_remove(0)))
     }
 
-    /// Commits state changes (steps) of messages. Returns the log index, and whether each change
+    /// Commits a batch as [`Self::commit`] does a command. The group must accept batches.
+    pub(super) async fn commit_all(&self, batch: CommandBatch) -> Result<CommittedBatch, Error> {
+        let proposed = self.propose_idempotent(record(&batch, true));
+        decode_reply(proposed.await, batch.len())
+    }
+
+    /// Commits state changes (steps) of messages. Returns the position, and whether each change
     /// was applied.
     pub(super) async fn change(&self, command: Command) -> Result<(u64, Vec<bool>), Error> {
-        match self.commit(&command, Bytes::new()).await? {
-            (index, Reply::Changed(taken)) => Ok((index, taken)),
+        match self.commit(command, Bytes::new()).await? {
+            (position, Reply::Changed(taken)) => Ok((position, taken)),
             (_, other) => {
                 let text = format!("the message log responded with {other:?}");
                 Err(Error::new(ErrorCode::Internal, text))
@@ -290,25 +375,42 @@ impl Consensus<MessageMachine> {
         }
     }
 
-    /// Commits a command without a payload, and returns its log index. It waits for the outcome for
-    /// at most `timeout`, which may be longer than the request timeout.
-    pub(super) async fn commit_within(
+    /// Commits commands that lease messages: one `Change`, or a batch with a `Receive`. It waits for
+    /// the outcome for at most `timeout`, which may be longer than the request timeout.
+    pub(super) async fn commit_leases(
         &self,
-        command: &Command,
+        commands: &[(Command, Bytes)],
         timeout: Duration,
-    ) -> Result<u64, Error> {
-        let proposed = self.propose_idempotent_within(record(command, Bytes::new()), timeout);
-        decode_reply(proposed.await).map(|(index, _)| index)
+    ) -> Result<CommittedBatch, Error> {
+        let is_batch = !matches!(commands, [(Command::Change { .. }, _)]);
+        let proposed = self.propose_idempotent_within(record(commands, is_batch), timeout);
+        decode_reply(proposed.await, commands.len())
     }
 }
 
-fn decode_reply(proposed: Result<CommittedCommand, ProposeError>) -> Result<(u64, Reply), Error> {
-    let proposed = proposed.map_err(|error| propose_error(&error))?;
-    let reply = serde_json::from_slice(&proposed.reply).map_err(|error| {
-        let text = format!("the message log's response cannot be read: {error}");
+/// Reads the reply to an entry with `count` commands.
+fn decode_reply(
+    proposed: Result<CommittedCommand, ProposeError>,
+    count: usize,
+) -> Result<CommittedBatch, Error> {
+    let CommittedCommand { index, reply } = proposed.map_err(|error| propose_error(&error))?;
+    let unreadable = |reason: &dyn std::fmt::Display| {
+        let text = format!("the message log's response cannot be read: {reason}");
         Error::new(ErrorCode::Unavailable, text)
-    })?;
-    Ok((proposed.index, reply))
+    };
+    let decoded: Result<(u64, Vec<Reply>), _> = match reply.first() {
+        Some(b'[') => serde_json::from_slice(&reply),
+        _ => serde_json::from_slice(&reply).map(|only| (index, vec![only])),
+    };
+    let (first, replies) = decoded.map_err(|error| unreadable(&error))?;
+    if replies.len() != count {
+        return Err(unreadable(&"it has another number of replies"));
+    }
+    Ok(CommittedBatch {
+        index,
+        first,
+        replies,
+    })
 }
 
 fn propose_error(error: &ProposeError) -> Error {
@@ -356,6 +458,7 @@ mod tests {
             let record = pb::MessageLogRecord {
                 command: line.command.to_string().into(),
                 payload: line.payload.unwrap_or_default().into(),
+                batch: Vec::new(),
             };
             let reply = machine.apply(line.index, &record.encode_to_vec());
             let reply: serde_json::Value = serde_json::from_slice(&reply).unwrap();
@@ -382,6 +485,58 @@ mod tests {
         let mut empty = open(&dir.path().join("lost"));
         empty.restore(&snapshot).unwrap();
         assert!(empty.after_restore().is_err());
+    }
+
+    /// Applies the entries of `golden/batches.jsonl`, which continue the golden log.
+    fn apply_golden_batches(machine: &mut MessageMachine) {
+        #[derive(serde::Deserialize)]
+        struct GoldenEntry {
+            index: u64,
+            commands: Vec<Command>,
+            is_batch: bool,
+            reply: serde_json::Value,
+        }
+        for line in include_str!("golden/batches.jsonl").lines() {
+            let entry: GoldenEntry = serde_json::from_str(line).unwrap();
+            let commands = entry.commands.into_iter().map(|one| (one, "body".into()));
+            let record = record(&Vec::from_iter(commands), entry.is_batch);
+            let reply = machine.apply(entry.index, &record);
+            let reply: serde_json::Value = serde_json::from_slice(&reply).unwrap();
+            assert_eq!(reply, entry.reply, "{}", entry.index);
+        }
+    }
+
+    #[test]
+    fn positions_stay_unique_after_batches_a_restart_and_a_transfer() {
+        let dir = tempfile::tempdir().unwrap();
+        let format = |snapshot: &[u8]| {
+            pb::MessageLogSnapshot::decode(snapshot)
+                .unwrap()
+                .format_version
+        };
+        let mut machine = replayed(dir.path());
+        assert_eq!(
+            (machine.proven_level(), format(&machine.snapshot())),
+            (0, 1)
+        );
+        apply_golden_batches(&mut machine);
+        assert_eq!(format(&machine.snapshot()), 2);
+        drop(machine);
+
+        let restarted = open(dir.path());
+        let mut peer = open(&dir.path().join("peer"));
+        let mut sink = peer.import().unwrap();
+        for frame in restarted.export().unwrap().frames {
+            sink.write(&frame.unwrap()).unwrap();
+        }
+        sink.finish().unwrap()(&mut peer);
+        for mut machine in [restarted, peer] {
+            assert_eq!((machine.proven_level(), machine.last_position()), (2, 106));
+            let (changes, now) = (Vec::new(), hearth_core::ids::UnixMs(0));
+            let nothing = record(&[(Command::Change { changes, now }, Bytes::new())], false);
+            assert_eq!(machine.apply(103, &nothing), br#"[107,[{"Changed":[]}]]"#);
+            assert_eq!(machine.apply(200, &nothing), br#"[200,[{"Changed":[]}]]"#);
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! - `machine`: the state of a group with its payloads, as consensus sees it;
 //! - `store`: that state on disk; `transfer`: that state as a stream;
 //! - `log`: all groups, and the group of a target; `group_count`: their number;
-//! - `service`: the API for gateways and operators;
+//! - `service`: the API for gateways and operators; `batch`: many of its operations as one entry;
 //! - `lease`: due messages, given to one consumer after the other;
 //! - `grace`: no lease expires because its group was without a leader;
 //! - `members`: the groups have the members of the metadata;
@@ -13,6 +13,7 @@
 //!
 //! Not here: the consumers, such as the gateways that run events (`services/lambda/src/events`).
 
+mod batch;
 pub(crate) mod gauges;
 pub(crate) mod grace;
 pub(crate) mod group_count;

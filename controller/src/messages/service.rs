@@ -26,6 +26,7 @@ use tonic::{Request, Response, Status};
 
 use super::lease::LeaseQuery;
 use super::log::{MessageGroup, MessageLog};
+use super::machine::MessageMachine;
 use crate::api::control::is_from_controller;
 use crate::api::forward::{ControllerChannels, forwarded, is_forwarded};
 
@@ -75,30 +76,8 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         &self,
         request: Request<pb::AppendMessageRequest>,
     ) -> Result<Response<pb::AppendMessageReply>, Status> {
-        let request_body = request.into_inner();
-        if request_body.payload.len() > ASYNC_REQUEST_MAX_BYTES + FRAME_MAX_BYTES {
-            return Err(Status::invalid_argument("the payload is too large"));
-        }
-        if request_body.is_optional && !self.log.totals().is_half_empty(self.log.limits()) {
-            return Err(to_status(&AppendRejection::LogFull.to_error()));
-        }
         let now = self.now();
-        let message = NewMessage {
-            id: request_body.id,
-            target: target(request_body.target.unwrap_or_default())?,
-            details: serde_json::from_slice(&request_body.details)
-                .map_err(|_| invalid("details"))?,
-            payload_bytes: u32::try_from(request_body.payload.len()).unwrap_or(u32::MAX),
-            due: UnixMs(now.0.saturating_add(u64::from(request_body.delay_ms))),
-            queue_options: request_body.queue_options.map(|queue| {
-                QueueMessageOptions::new(
-                    now,
-                    queue.retention_ms,
-                    queue.group,
-                    queue.deduplication_id,
-                )
-            }),
-        };
+        let (message, payload) = self.new_message(request.into_inner(), now)?;
         let id = message.id.clone();
         let group = &self.log.groups[self.log.group_of(&message.target)];
         let capacity = self.log.available_space(&message).await;
@@ -108,7 +87,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
             room: capacity,
             now,
         };
-        let stored = group.consensus.commit(&command, request_body.payload).await;
+        let stored = group.consensus.commit(command, payload).await;
         match stored.map_err(|error| to_status(&error))? {
             (number, Reply::Kept) => {
                 // Look up the message's sequence number, because a duplicate keeps the number under
@@ -122,7 +101,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
                 Ok(Response::new(pb::AppendMessageReply { id, number }))
             }
             (_, Reply::Refused(rejection)) => Err(to_status(&rejection.to_error())),
-            (_, other @ Reply::Changed(_)) => {
+            (_, other @ (Reply::Changed(_) | Reply::Leased(_) | Reply::TooLarge)) => {
                 let text = format!("the message log responded with {other:?}");
                 Err(to_status(&Error::new(ErrorCode::Internal, text)))
             }
@@ -188,22 +167,25 @@ impl pb::message_log_server::MessageLog for MessageLogService {
     ) -> Result<Response<pb::ChangeMessagesReply>, Status> {
         let request_body = request.into_inner();
         let group = self.group(request_body.group)?;
-        let changes = few(request_body.changes)?.into_iter().map(|change| {
-            let change: MessageChange =
-                serde_json::from_slice(&change).map_err(|_| invalid("change"))?;
-            match change.step {
-                MessageStep::Hold { .. }
-                | MessageStep::Return { .. }
-                | MessageStep::End { .. }
-                | MessageStep::Delete { .. } => Ok(change),
-                MessageStep::Lease { .. } | MessageStep::Redrive | MessageStep::Forget => {
-                    Err(invalid("step"))
-                }
-            }
-        });
-        let changes = changes.collect::<Result<_, Status>>()?;
+        let changes = parse_changes(request_body.changes)?;
         let applied = self.commit(group, changes).await?;
         Ok(Response::new(pb::ChangeMessagesReply { applied }))
+    }
+
+    async fn execute_batch(
+        &self,
+        request: Request<pb::MessageBatchRequest>,
+    ) -> Result<Response<pb::MessageBatchReply>, Status> {
+        let gateway = request.get_ref().holder;
+        grpc::check_claim(request.extensions(), NodeRole::Gateway, gateway)?;
+        let group = self.group(request.get_ref().group)?;
+        let results = self.run_batch(group, request.into_inner()).await?;
+        let results = results.into_iter();
+        let results = results.map(|result| pb::MessageOperationResult { result });
+        Ok(Response::new(pb::MessageBatchReply {
+            results: results.collect(),
+            leader: Some(group.consensus.leader_hint()),
+        }))
     }
 
     async fn find(
@@ -240,7 +222,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         };
         let groups = self.log.groups.iter();
         let found = groups.flat_map(|group| {
-            let list = |m: &super::machine::MessageMachine| m.group().list(&selection, limit + 1);
+            let list = |m: &MessageMachine| m.group().list(&selection, limit + 1);
             group.consensus.read_blocking(list)
         });
         let mut found: Vec<Message> = found.collect();
@@ -288,7 +270,7 @@ impl pb::message_log_server::MessageLog for MessageLogService {
         if self.purge_at_once(group, &target).await? {
             return Ok(Response::new(pb::PurgeMessagesReply {}));
         }
-        let up_to = group.consensus.applied_index();
+        let up_to = group.consensus.read(MessageMachine::last_position);
         // Purge in rounds. If a message is leased between the read and the commit of one round, a
         // later round finds it again.
         for _ in 0..PURGE_ROUNDS {
@@ -337,6 +319,32 @@ impl pb::message_log_server::MessageLog for MessageLogService {
 }
 
 impl MessageLogService {
+    /// Validates a request to append a message. Returns the message and its payload.
+    pub(super) fn new_message(
+        &self,
+        request: pb::AppendMessageRequest,
+        now: UnixMs,
+    ) -> Result<(NewMessage, Bytes), Status> {
+        if request.payload.len() > ASYNC_REQUEST_MAX_BYTES + FRAME_MAX_BYTES {
+            return Err(Status::invalid_argument("the payload is too large"));
+        }
+        if request.is_optional && !self.log.totals().is_half_empty(self.log.limits()) {
+            return Err(to_status(&AppendRejection::LogFull.to_error()));
+        }
+        let queue_options = request.queue_options.map(|queue| {
+            QueueMessageOptions::new(now, queue.retention_ms, queue.group, queue.deduplication_id)
+        });
+        let message = NewMessage {
+            id: request.id,
+            target: target(request.target.unwrap_or_default())?,
+            details: serde_json::from_slice(&request.details).map_err(|_| invalid("details"))?,
+            payload_bytes: u32::try_from(request.payload.len()).unwrap_or(u32::MAX),
+            due: UnixMs(now.0.saturating_add(u64::from(request.delay_ms))),
+            queue_options,
+        };
+        Ok((message, request.payload))
+    }
+
     /// Deletes all messages of an account, also those that are settled.
     async fn purge_account(&self, account: &str) -> Result<(), Status> {
         self.current().await?;
@@ -391,7 +399,7 @@ impl MessageLogService {
         purged.map(|_| true).map_err(|error| to_status(&error))
     }
 
-    fn now(&self) -> UnixMs {
+    pub(super) fn now(&self) -> UnixMs {
         UnixMs(self.clock.unix_ms())
     }
 
@@ -478,7 +486,24 @@ impl MessageLogService {
     }
 }
 
-fn target(target: pb::MessageTarget) -> Result<Target, Status> {
+/// Parses changes, and rejects the steps that are not a consumer's.
+pub(super) fn parse_changes(changes: Vec<Bytes>) -> Result<Vec<MessageChange>, Status> {
+    let parse = |json: Bytes| {
+        let change: MessageChange = serde_json::from_slice(&json).map_err(|_| invalid("change"))?;
+        match change.step {
+            MessageStep::Hold { .. }
+            | MessageStep::Return { .. }
+            | MessageStep::End { .. }
+            | MessageStep::Delete { .. } => Ok(change),
+            MessageStep::Lease { .. } | MessageStep::Redrive | MessageStep::Forget => {
+                Err(invalid("step"))
+            }
+        }
+    };
+    few(changes)?.into_iter().map(parse).collect()
+}
+
+pub(super) fn target(target: pb::MessageTarget) -> Result<Target, Status> {
     if target.kind.is_empty() || target.name.is_empty() {
         return Err(invalid("target"));
     }
@@ -496,7 +521,7 @@ fn few<T>(all: Vec<T>) -> Result<Vec<T>, Status> {
     Ok(all)
 }
 
-fn document(message: &Message) -> Result<Bytes, Status> {
+pub(super) fn document(message: &Message) -> Result<Bytes, Status> {
     let json = serde_json::to_vec(message).map_err(|error| Status::internal(error.to_string()))?;
     Ok(json.into())
 }

@@ -1,8 +1,10 @@
 //! The store of one group on disk: a database with a write buffer (ADR 50). Each write to the
 //! database has whole commands, and the index of the last one. So after a crash the database holds
-//! the state at that index.
+//! the state at that index. A key that is created and deleted between two writes never reaches the
+//! database, so a message that is consumed promptly is written only to the Raft log.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
 use std::{io, mem};
@@ -15,8 +17,14 @@ use crate::raft::storage::{StateEngine, StateView};
 
 /// The key of the index of the last applied command. No table of messages has its first byte.
 pub(super) const APPLIED_KEY: &[u8] = b"#applied";
-/// The number of written bytes at which the buffer goes to the database.
-const BUFFER_BYTES: usize = 256 * 1024;
+/// The key of the position of the last applied command. It exists from the first batch on. Before,
+/// the position of a command is its index.
+const POSITION_KEY: &[u8] = b"#position";
+/// The size at which the buffer goes to the database. Commands and reads wait for that, for some
+/// milliseconds.
+const BUFFER_BYTES: usize = 1024 * 1024;
+/// The memory of a buffered change besides its key and its value.
+const CHANGE_BYTES: usize = 128;
 /// Maximum number of indexes whose start is remembered.
 const STARTS_MAX: usize = 16_384;
 
@@ -35,14 +43,22 @@ pub(crate) struct DiskStore {
 struct WriteBuffer {
     /// The database, as of the last flush.
     view: Arc<dyn StateView>,
-    changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    changes: BTreeMap<Vec<u8>, BufferedChange>,
     bytes: usize,
     applied: u64,
+    position: Option<u64>,
     /// For the prefix of an index, a key below which the index is empty. Without it, each receive
     /// would step over the tombstones of all messages that were deleted since the last compaction.
     starts: BTreeMap<Vec<u8>, IndexStart>,
     /// The number of updates of `starts`.
     lookups: u64,
+}
+
+struct BufferedChange {
+    /// `None` deletes the key.
+    value: Option<Vec<u8>>,
+    /// Whether the database is known not to have the key.
+    is_new: bool,
 }
 
 struct IndexStart {
@@ -53,13 +69,48 @@ struct IndexStart {
 
 /// Returns the index of the last command that a database holds.
 pub(super) fn applied_index(view: &dyn StateView) -> io::Result<u64> {
-    let value = view
-        .get(APPLIED_KEY)?
-        .and_then(|value| value.try_into().ok());
-    Ok(value.map_or(0, u64::from_be_bytes))
+    Ok(read_number(view, APPLIED_KEY)?.unwrap_or(0))
+}
+
+/// Returns the position of the last command that a database holds, if it has applied a batch.
+pub(super) fn last_position(view: &dyn StateView) -> io::Result<Option<u64>> {
+    read_number(view, POSITION_KEY)
+}
+
+fn read_number(view: &dyn StateView, key: &[u8]) -> io::Result<Option<u64>> {
+    let number = view.get(key)?.map(|value| value.try_into());
+    let damaged = |_| io::Error::new(io::ErrorKind::InvalidData, "a marker is damaged");
+    Ok(number.transpose().map_err(damaged)?.map(u64::from_be_bytes))
 }
 
 impl WriteBuffer {
+    /// Records a change. `is_new` says that the key does not exist now.
+    fn change(&mut self, key: Vec<u8>, value: Option<Vec<u8>>, is_new: bool) {
+        if value.is_some()
+            && let Some((prefix, start)) = self.starts.range_mut::<Vec<u8>, _>(..=&key).next_back()
+            && key.starts_with(prefix)
+            && key < start.key
+        {
+            start.key.clone_from(&key);
+        }
+
+        let length = |value: &Option<Vec<u8>>| value.as_ref().map_or(0, Vec::len);
+        let key_bytes = CHANGE_BYTES + key.len();
+        self.bytes += length(&value);
+        match self.changes.entry(key) {
+            Entry::Vacant(entry) => {
+                self.bytes += key_bytes;
+                entry.insert(BufferedChange { value, is_new });
+            }
+            Entry::Occupied(entry) if entry.get().is_new && value.is_none() => {
+                self.bytes -= key_bytes + length(&entry.remove().value);
+            }
+            Entry::Occupied(mut entry) => {
+                self.bytes -= length(&mem::replace(&mut entry.get_mut().value, value));
+            }
+        }
+    }
+
     /// Remembers where an index starts. At the limit, it forgets the half that was used least
     /// recently, because queues that became empty and FIFO groups leave their entries behind.
     fn set_start(&mut self, prefix: &[u8], key: Vec<u8>) {
@@ -81,7 +132,7 @@ impl WriteBuffer {
         let buffered = self
             .changes
             .range::<[u8], _>((Included(from), Excluded(to)));
-        let buffered = buffered.filter(|(_, value)| value.is_some());
+        let buffered = buffered.filter(|(_, change)| change.value.is_some());
         let mut buffered = buffered.map(|(key, _)| key).peekable();
         let (mut keys, mut stored) = (Vec::new(), self.view.range(from, to));
         while keys.len() < limit
@@ -105,6 +156,7 @@ impl DiskStore {
         let view = engine.view();
         let buffer = Mutex::new(WriteBuffer {
             applied: applied_index(&*view)?,
+            position: last_position(&*view)?,
             view,
             changes: BTreeMap::new(),
             bytes: 0,
@@ -131,10 +183,15 @@ impl DiskStore {
         self.buffer.lock().applied
     }
 
-    /// Records that all writes up to the command `index` are complete.
-    pub(super) fn complete(&self, index: u64) {
+    /// Returns the position of the last applied command, if a batch was ever applied.
+    pub(super) fn position(&self) -> Option<u64> {
+        self.buffer.lock().position
+    }
+
+    /// Records that all writes up to the entry `index` are complete.
+    pub(super) fn complete(&self, index: u64, position: Option<u64>) {
         let mut buffer = self.buffer.lock();
-        buffer.applied = index;
+        (buffer.applied, buffer.position) = (index, position);
         if buffer.bytes >= BUFFER_BYTES {
             drop(buffer);
             self.flush();
@@ -148,11 +205,11 @@ impl DiskStore {
         if self.failure.borrow().is_some() {
             return None;
         }
-        let mut changes: Vec<_> = mem::take(&mut buffer.changes).into_iter().collect();
-        changes.push((
-            APPLIED_KEY.to_vec(),
-            Some(buffer.applied.to_be_bytes().to_vec()),
-        ));
+        let changes = mem::take(&mut buffer.changes).into_iter();
+        let mut changes = Vec::from_iter(changes.map(|(key, change)| (key, change.value)));
+        let marker = |key: &[u8], number: u64| (key.to_vec(), Some(number.to_be_bytes().to_vec()));
+        changes.push(marker(APPLIED_KEY, buffer.applied));
+        changes.extend(buffer.position.map(|last| marker(POSITION_KEY, last)));
         let written = self.engine.write(changes);
         (buffer.view, buffer.bytes) = (self.engine.view(), 0);
         self.or_fail(written.map(|()| Some(Arc::clone(&self.engine))))
@@ -168,23 +225,17 @@ impl OrderedStore for DiskStore {
     fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
         let buffer = self.buffer.lock();
         match buffer.changes.get(key) {
-            Some(value) => value.clone(),
+            Some(change) => change.value.clone(),
             None => self.or_fail(buffer.view.get(key)),
         }
     }
 
     fn set(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
-        let buffer = self.buffer.get_mut();
-        if value.is_some()
-            && let Some((prefix, start)) =
-                buffer.starts.range_mut::<Vec<u8>, _>(..=&key).next_back()
-            && key.starts_with(prefix)
-            && key < start.key
-        {
-            start.key.clone_from(&key);
-        }
-        buffer.bytes += key.len() + value.as_ref().map_or(0, Vec::len);
-        buffer.changes.insert(key, value);
+        self.buffer.get_mut().change(key, value, false);
+    }
+
+    fn create(&mut self, key: Vec<u8>, value: Vec<u8>) {
+        self.buffer.get_mut().change(key, Some(value), true);
     }
 
     fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<Vec<u8>> {
@@ -251,7 +302,7 @@ mod tests {
         let mut disk = DiskStore::open(full, Arc::clone(&failure)).unwrap();
         for index in [1, 2] {
             disk.set(b"a".to_vec(), Some(Vec::new()));
-            disk.complete(index);
+            disk.complete(index, None);
             assert!(disk.flush().is_none());
         }
         assert!(failure.borrow().is_some(), "the controller exits");
@@ -260,6 +311,18 @@ mod tests {
             0,
             "a restart applies both"
         );
+    }
+
+    #[test]
+    fn a_key_that_is_created_and_deleted_leaves_nothing_to_write() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = MachineStorage.open_state(dir.path()).unwrap();
+        let mut disk = DiskStore::open(engine, Arc::default()).unwrap();
+        disk.create(b"a".to_vec(), vec![1; 9]);
+        disk.set(b"a".to_vec(), Some(vec![2; 99]));
+        disk.set(b"a".to_vec(), None);
+        let buffer = disk.buffer.lock();
+        assert_eq!((buffer.changes.len(), buffer.bytes), (0, 0));
     }
 
     proptest! {
@@ -275,7 +338,10 @@ mod tests {
                 match step {
                     0..6 => {
                         let value = (step < 2).then(|| vec![step]);
-                        disk.set(key.clone(), value.clone());
+                        match value.clone().filter(|_| step == 0 && memory.get(&key).is_none()) {
+                            Some(value) => disk.create(key.clone(), value),
+                            None => disk.set(key.clone(), value.clone()),
+                        }
                         memory.set(key, value);
                     }
                     6 => prop_assert!(disk.flush().is_some()),

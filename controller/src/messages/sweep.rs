@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::gauges::MessageGauges;
 use super::log::{MessageGroup, MessageLog};
 use super::machine::MessageMachine;
-use crate::raft::{Consensus, Progress};
+use crate::raft::{Consensus, Machine as _, Progress};
 use crate::skipped::log_retry;
 
 const EVERY: Duration = Duration::from_secs(1);
@@ -33,6 +33,8 @@ const KEEP_SWEEPS_MAX: u32 = 7_200;
 struct SnapshotProgress {
     /// The growth of the log at the newest snapshot, bytes.
     written: u64,
+    /// The level that the state needed at the newest snapshot.
+    level: u32,
     /// The number of sweeps in a row that did not purge the log.
     postponed: u32,
 }
@@ -76,9 +78,11 @@ async fn snapshot(
     progress: &mut SnapshotProgress,
     least: u64,
 ) {
-    let (brought, is_exporting) = consensus.read(|m| (m.appended_bytes(), m.is_exporting()));
-    if brought.saturating_sub(progress.written) >= least {
-        progress.written = brought;
+    let (brought, level, is_exporting) =
+        consensus.read(|m| (m.appended_bytes(), m.proven_level(), m.is_exporting()));
+    // Only a snapshot tells an earlier release that it cannot use the state.
+    if brought.saturating_sub(progress.written) >= least || level > progress.level {
+        (progress.written, progress.level) = (brought, level);
         if let Err(error) = consensus.trigger_snapshot().await {
             log_retry(&error, "a group of the message log has no snapshot");
         }

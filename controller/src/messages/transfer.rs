@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::store::applied_index;
+use super::store::{applied_index, last_position};
 use crate::raft::storage::{StateEngine, StateScan, Storage};
 
 /// The size at which a frame is complete, bytes. Its last value may add a payload to that.
@@ -258,6 +258,7 @@ pub(crate) fn seed(
     }
     let generation = import.finish()?;
     generation.set_current()?;
-    let applied = applied_index(&*generation.engine.view())?;
-    Ok(super::machine::checkpoint(applied))
+    let view = generation.engine.view();
+    let (applied, position) = (applied_index(&*view)?, last_position(&*view)?);
+    Ok(super::machine::checkpoint(applied, position))
 }

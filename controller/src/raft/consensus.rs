@@ -9,6 +9,7 @@ use bytes::Bytes;
 use hearth_core::ids::MonotonicMs;
 use hearth_node::blocking;
 use hearth_node::clock::tick;
+use hearth_proto::internal::v1 as pb;
 use hearth_proto::internal::v1::raft_peer_server::RaftPeerServer;
 use openraft::{ChangeMembers, Raft};
 use tokio::sync::{Mutex, Notify, watch};
@@ -262,6 +263,9 @@ impl<M: Machine> Consensus<M> {
     /// It is derived from periodic polls of the members, or from the commands already in the log.
     pub fn level(&self) -> u32 {
         let reported = *self.inner.signals.level.borrow();
+        if reported >= M::LEVEL {
+            return reported;
+        }
         reported.max(self.inner.cell.read(Machine::proven_level))
     }
 
@@ -317,6 +321,17 @@ impl<M: Machine> Consensus<M> {
     /// Returns the leader's id and address, if this node knows one.
     pub fn leader(&self) -> Option<(u64, String)> {
         self.leadership().leader
+    }
+
+    /// Returns the leader in the form in which gateways learn it.
+    pub(crate) fn leader_hint(&self) -> pb::GroupLeader {
+        let leadership = self.inner.signals.leadership.borrow();
+        let other = leadership.leader.as_ref().filter(|_| !leadership.is_leader);
+        pb::GroupLeader {
+            is_responder: leadership.is_leader,
+            addr: other.map_or_else(String::new, |(_, addr)| addr.clone()),
+            responder_id: self.node_id(),
+        }
     }
 
     /// Returns the current term and leader, as far as this node knows.

@@ -145,7 +145,7 @@ async fn readers_see_the_snapshot_and_then_every_change() {
 }
 
 /// Returns the request that writes a document, or deletes it.
-fn write(kind: &str, name: &str, text: Option<&str>) -> ControlRequest {
+pub(crate) fn write(kind: &str, name: &str, text: Option<&str>) -> ControlRequest {
     let content = text.map(|text| DocumentContent {
         schema: 1,
         tags: BTreeMap::new(),

@@ -11,6 +11,7 @@
     reason = "the whole crate is a test"
 )]
 
+mod batches;
 mod blobs_contract;
 mod catalog;
 mod code;

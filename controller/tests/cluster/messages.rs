@@ -25,7 +25,7 @@ fn target(name: &str) -> pb::MessageTarget {
     }
 }
 
-fn message(id: &str, name: &str, payload: &str) -> pb::AppendMessageRequest {
+pub(crate) fn message(id: &str, name: &str, payload: &str) -> pb::AppendMessageRequest {
     pb::AppendMessageRequest {
         id: id.to_owned(),
         target: Some(target(name)),
@@ -329,7 +329,7 @@ async fn transfer_leadership(cluster: &Cluster) {
     drain(true).await;
 }
 
-fn queue_request(queue: &str) -> pb::LeaseMessagesRequest {
+pub(crate) fn queue_request(queue: &str) -> pb::LeaseMessagesRequest {
     pb::LeaseMessagesRequest {
         only: Some(target(queue)),
         lease_ms: u32::try_from(HOUR_MS).unwrap(),

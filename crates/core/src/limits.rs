@@ -64,6 +64,8 @@ pub const MESSAGE_ENTRY_BYTES: u64 = 512;
 /// The maximum number of messages that one request to the message log may change. This limit is
 /// Hearth's own.
 pub const MESSAGE_CHANGES_MAX: usize = 1_000;
+/// The maximum number of requests that a gateway sends to a controller in one call.
+pub const BATCH_REQUESTS_MAX: usize = 256;
 /// Longest id of a message, bytes. Hearth's own limit; a UUID has 36.
 pub const MESSAGE_ID_MAX_BYTES: usize = 64;
 /// Longest error message of a dead letter, bytes. "ErrorMessage (String): The first 1 KB of the

@@ -54,8 +54,12 @@ impl Counters {
         counted: MetricScope<'_>,
         values: &[(&str, &str, f64)],
     ) {
-        for (name, unit, value) in values {
-            self.add(&counted.keys(account, name, unit), unix_ms, *value);
+        for of_metric in values.chunk_by(|one, next| (one.0, one.1) == (next.0, next.1)) {
+            let (name, unit, _) = of_metric[0];
+            let keys = counted.keys(account, name, unit);
+            for (_, _, value) in of_metric {
+                self.add(&keys, unix_ms, *value);
+            }
         }
     }
 

@@ -76,7 +76,7 @@ impl InMemoryPlatform {
         match state.apply(command, &message.payload) {
             Reply::Refused(rejection) => Err(rejection.to_error()),
             Reply::Duplicate { id, number } => Ok(SendReceipt { id, number }),
-            Reply::Kept | Reply::Changed(_) => {
+            Reply::Kept | Reply::Changed(_) | Reply::Leased(_) | Reply::TooLarge => {
                 let number = state.group.get(&id).map_or(state.index, |one| one.number);
                 Ok(SendReceipt { id, number })
             }

@@ -110,6 +110,18 @@ pub trait Messages: Debug + Send + Sync {
     /// Stores a message of a queue, as `append` does.
     async fn send(&self, message: OutgoingMessage, options: MessageOptions) -> Result<SendReceipt>;
 
+    /// Stores messages of one queue in their order, and returns the result for each.
+    async fn send_all(
+        &self,
+        messages: Vec<(OutgoingMessage, MessageOptions)>,
+    ) -> Vec<Result<SendReceipt>> {
+        let mut results = Vec::new();
+        for (message, options) in messages {
+            results.push(self.send(message, options).await);
+        }
+        results
+    }
+
     /// Counts the messages of a target that is a queue.
     async fn count(&self, target: &Target) -> Result<QueueCounts>;
 

@@ -5,21 +5,24 @@
 //! Every operation is retried within a deadline. A write has a token, by which the controllers
 //! execute it only once. Otherwise a retry could overwrite another client's confirmed write.
 //!
+//! Concurrent reads of documents share a call, and so do transactions (ADR 82).
+//!
 //! Code packages are transferred in `blobs`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use hearth_core::control::{ControlReply, ControlRequest};
-use hearth_core::error::{Error, ErrorCode, Result};
+use hearth_core::error::{ErrorCode, Result};
 use hearth_core::ids::{AccountId, MonotonicMs};
+use hearth_core::store::DocumentQuery;
 use hearth_node::NodeEnv;
-use hearth_node::grpc::ClusterChannel as Channel;
+use hearth_node::grpc::{ClusterChannel as Channel, with_deadline};
 use hearth_proto::convert::{decode_response, encode_request};
 use hearth_proto::internal::v1 as pb;
 use pb::catalog_client::CatalogClient;
@@ -27,7 +30,10 @@ use pb::control_client::ControlClient;
 use tonic::{Code, Status};
 use tracing::{info, warn};
 
+use crate::batcher::{Batcher, TaskSet};
 use crate::channel::{Dialer, MESSAGE_MAX_BYTES};
+use crate::leaders::{BatchResponse, LeaderHint};
+use crate::messages::MessageBatchers;
 use crate::rejections::UpgradeRejections;
 use crate::rules::hedge::{self, CONCURRENT_MAX, ControllerStatus, HEDGE_AFTER_MS};
 use crate::write_scheduler::WriteScheduler;
@@ -39,7 +45,9 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const CAPACITY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before all controllers are tried again, while they elect a leader.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
-const HEDGE_AFTER: Duration = Duration::from_millis(HEDGE_AFTER_MS);
+pub(crate) const HEDGE_AFTER: Duration = Duration::from_millis(HEDGE_AFTER_MS);
+/// The time between two checks of whether a leader can be reached, milliseconds.
+const PROBE_EVERY_MS: u64 = 2_000;
 /// The maximum number of controllers that the client tracks. It is generous: a cluster has at most
 /// five voters, plus some learners and the configured addresses.
 const CONTROLLERS_MAX: usize = 32;
@@ -51,6 +59,62 @@ pub(crate) struct ControllerPeer {
     /// The gateway's monotonic time when the controller last failed to respond. It is stored plus
     /// one, so that 0 can mean that the last attempt got a response.
     failed_at: AtomicU64,
+    /// Whether the controller has responded, and has not been late since. Only then do batches go to
+    /// it because it leads.
+    is_reachable: AtomicBool,
+    /// The gateway's monotonic time from which the controller may be probed again.
+    probe_from: AtomicU64,
+    /// The node id in the controller's last response to a batch, or `u64::MAX`.
+    node_id: AtomicU64,
+    reads: CallBatcher,
+    transactions: CallBatcher,
+    pub(crate) message_batchers: MessageBatchers,
+}
+
+type CallBatcher = Batcher<pb::ControlCall, BatchResponse<pb::ControlResponse>>;
+
+/// The operations that share calls. Reads have their own, so that they do not wait for a disk.
+#[derive(Clone, Copy, Debug)]
+enum BatchKind {
+    Reads,
+    Transactions,
+}
+
+impl BatchKind {
+    /// Returns `None` for an operation that may be slow, such as a scan or a search for blobs.
+    fn of(request: &ControlRequest) -> Option<Self> {
+        match request {
+            ControlRequest::QueryDocuments {
+                query: DocumentQuery::Get(_),
+                ..
+            } => Some(Self::Reads),
+            ControlRequest::Transact { transaction } => {
+                let mut contents = transaction.writes.iter().flat_map(|write| &write.content);
+                let has_blobs = contents.any(|content| !content.blobs.is_empty());
+                (!has_blobs).then_some(Self::Transactions)
+            }
+            _ => None,
+        }
+    }
+}
+
+fn control_client(channel: &Channel) -> ControlClient<Channel> {
+    ControlClient::new(channel.clone()).max_decoding_message_size(MESSAGE_MAX_BYTES)
+}
+
+fn call_batcher(channel: Channel) -> CallBatcher {
+    Batcher::new(Box::new(move |calls| {
+        let (mut client, count) = (control_client(&channel), calls.len());
+        Box::pin(async move {
+            let call = client.execute_batch(pb::ControlBatchRequest { calls });
+            let reply = with_deadline(call, ATTEMPT_TIMEOUT).await.map(|reply| {
+                let pb::ControlBatchReply { responses, leader } = reply.into_inner();
+                let complete = |one: pb::ControlResponse| one.result.is_some().then_some(one);
+                (responses.into_iter().map(complete).collect(), leader)
+            });
+            BatchResponse::for_each_request(count, reply)
+        })
+    }))
 }
 
 /// The client for all controllers.
@@ -60,12 +124,16 @@ pub struct ControllerClient {
     /// The configured controllers. They are never removed.
     configured: Vec<String>,
     dialer: Dialer,
-    node_env: NodeEnv,
+    pub(crate) node_env: NodeEnv,
     /// The index of the controller that responded last.
     preferred: AtomicUsize,
     /// The time limit for an operation as a whole.
     timeout: Duration,
     pub(crate) writes: WriteScheduler,
+    /// The leader of the metadata.
+    leader: LeaderHint,
+    /// Probes of leaders, and releases of leases that no consumer has taken.
+    pub(crate) tasks: TaskSet,
 }
 
 impl ControllerClient {
@@ -84,6 +152,8 @@ impl ControllerClient {
             preferred: AtomicUsize::new(0),
             timeout,
             writes: WriteScheduler::new(Arc::clone(&node_env.clock)),
+            leader: LeaderHint::default(),
+            tasks: TaskSet::default(),
         };
         let known = addrs.iter().map(|addr| controllers.controller(addr));
         let known = known.collect::<Result<_, _>>()?;
@@ -92,10 +162,17 @@ impl ControllerClient {
     }
 
     fn controller(&self, addr: &str) -> Result<Arc<ControllerPeer>, Status> {
+        let channel = self.dialer.controller(addr)?;
         Ok(Arc::new(ControllerPeer {
             addr: addr.to_owned(),
-            channel: self.dialer.controller(addr)?,
             failed_at: AtomicU64::new(0),
+            is_reachable: AtomicBool::new(false),
+            probe_from: AtomicU64::new(0),
+            node_id: AtomicU64::new(u64::MAX),
+            reads: call_batcher(channel.clone()),
+            transactions: call_batcher(channel.clone()),
+            message_batchers: MessageBatchers::default(),
+            channel,
         }))
     }
 
@@ -131,17 +208,68 @@ impl ControllerClient {
     /// Returns all controllers in the order in which to try them. The caller reports the result of
     /// each attempt to [`Self::record_attempt`].
     pub(crate) fn in_order(&self) -> Vec<Arc<ControllerPeer>> {
+        self.leader_first(None)
+    }
+
+    /// Does the same as [`Self::in_order`], but starts with a group's leader if that is reachable.
+    pub(crate) fn leader_first(&self, hint: Option<&LeaderHint>) -> Vec<Arc<ControllerPeer>> {
         let known = self.known.load();
         let statuses: Vec<ControllerStatus> = known.iter().map(|c| c.status()).collect();
-        let order = hedge::order(&statuses, self.preferred.load(Relaxed), self.now());
+        let is_reachable =
+            |at: &usize| known.get(*at).is_some_and(|c| c.is_reachable.load(Relaxed));
+        let leader = hint.map(LeaderHint::get).filter(is_reachable);
+        let first = leader.unwrap_or_else(|| self.preferred.load(Relaxed));
+        let order = hedge::order(&statuses, first, self.now());
         order
             .into_iter()
             .map(|index| Arc::clone(&known[index]))
             .collect()
     }
 
+    /// Records the leader that a controller has named in its response.
+    pub(crate) fn record_leader(
+        &self,
+        hint: &LeaderHint,
+        responder: &ControllerPeer,
+        leader: &pb::GroupLeader,
+    ) {
+        responder.is_reachable.store(true, Relaxed);
+        responder.node_id.store(leader.responder_id, Relaxed);
+        let known = self.known.load();
+        let addr = if leader.is_responder {
+            &responder.addr
+        } else {
+            &leader.addr
+        };
+        let leads = |controller: &Arc<ControllerPeer>| controller.addr == *addr;
+        let position = known.iter().position(leads);
+        hint.set(position.unwrap_or(usize::MAX));
+        if let Some(leader) = position.map(|position| &known[position])
+            && !leader.is_reachable.load(Relaxed)
+        {
+            self.probe(leader);
+        }
+    }
+
+    /// Checks in the background whether a controller responds, so that no request has to find out.
+    fn probe(&self, controller: &Arc<ControllerPeer>) {
+        let now = self.now().0;
+        let next = |from: u64| (from <= now).then_some(now + PROBE_EVERY_MS);
+        // Harmless: the error means that the last probe was recent.
+        if let Ok(_earlier) = controller.probe_from.fetch_update(Relaxed, Relaxed, next) {
+            let controller = Arc::clone(controller);
+            self.tasks.spawn(Box::pin(async move {
+                let mut client = control_client(&controller.channel);
+                let call = client.execute_batch(pb::ControlBatchRequest::default());
+                if with_deadline(call, ATTEMPT_TIMEOUT).await.is_ok() {
+                    controller.record_response();
+                }
+            }));
+        }
+    }
+
     fn on_response(&self, controller: &Arc<ControllerPeer>) {
-        controller.failed_at.store(0, Relaxed);
+        controller.record_response();
         let known = self.known.load();
         if let Some(index) = known.iter().position(|c| Arc::ptr_eq(c, controller)) {
             self.preferred.store(index, Relaxed);
@@ -149,6 +277,7 @@ impl ControllerClient {
     }
 
     fn failed(&self, controller: &ControllerPeer) {
+        controller.is_reachable.store(false, Relaxed);
         controller
             .failed_at
             .store(self.now().0.saturating_add(1), Relaxed);
@@ -187,8 +316,7 @@ impl ControllerClient {
     {
         let mut last = Status::unavailable("there are no controllers");
         for controller in self.in_order() {
-            let response =
-                hearth_node::grpc::with_deadline(call(controller.channel()), limit).await;
+            let response = with_deadline(call(controller.channel()), limit).await;
             self.record_attempt(&controller, &response);
             match response {
                 Ok(response) => return Ok(response),
@@ -225,7 +353,7 @@ impl ControllerClient {
             }
             None => None,
         };
-        let work = self.execute_hedged(&call, &rejections);
+        let work = self.execute_hedged(&call, BatchKind::of(request), &rejections);
         let done = tokio::time::timeout(self.timeout, work).await;
         if let (Some(permit), Ok(Ok(_))) = (permit, &done) {
             permit.succeed();
@@ -238,21 +366,23 @@ impl ControllerClient {
     async fn execute_hedged(
         &self,
         call: &pb::ControlCall,
+        batch: Option<BatchKind>,
         rejections: &UpgradeRejections,
     ) -> Result<ControlReply> {
         let mut running = FuturesUnordered::new();
         loop {
-            for controller in self.in_order() {
-                running.push(attempt(controller, call.clone(), rejections));
+            for controller in self.leader_first(batch.map(|_| &self.leader)) {
+                running.push(self.attempt(Arc::clone(&controller), call, batch, rejections));
                 // Move on to the next controller only after an attempt has failed or its response
                 // is overdue.
                 let Some((controller, result)) = self.next_response(&mut running).await else {
+                    controller.is_reachable.store(false, Relaxed);
                     continue;
                 };
                 match result {
-                    Ok(response) => {
+                    Ok(outcome) => {
                         self.on_response(&controller);
-                        return decode_response(&response);
+                        return outcome;
                     }
                     Err(error) => {
                         info!(controller = %controller.addr, %error, "an operation is retried");
@@ -262,6 +392,49 @@ impl ControllerClient {
             }
             tokio::time::sleep(ROUND_PAUSE).await;
         }
+    }
+
+    /// Sends an operation to one controller.
+    async fn attempt(
+        &self,
+        controller: Arc<ControllerPeer>,
+        call: &pb::ControlCall,
+        batch: Option<BatchKind>,
+        rejections: &UpgradeRejections,
+    ) -> Attempt {
+        let response = self.send(&controller, call, batch).await;
+        let result = match response.as_ref().map(decode_response) {
+            Ok(Err(error)) if error.is_not_done() => {
+                rejections.add(error.clone());
+                Err(error)
+            }
+            Ok(Err(error)) if error.code == ErrorCode::Unavailable => Err(error),
+            Ok(outcome) => Ok(outcome),
+            Err(status) => Err(hearth_proto::status::from_status(status)),
+        };
+        (controller, result)
+    }
+
+    async fn send(
+        &self,
+        controller: &Arc<ControllerPeer>,
+        call: &pb::ControlCall,
+        batch: Option<BatchKind>,
+    ) -> Result<pb::ControlResponse, Status> {
+        if let Some(kind) = batch {
+            let batcher = match kind {
+                BatchKind::Reads => &controller.reads,
+                BatchKind::Transactions => &controller.transactions,
+            };
+            let response = batcher.submit(call.clone(), call.request.len()).await?;
+            self.record_leader(&self.leader, controller, &response.leader);
+            if let Some(response) = response.result {
+                return Ok(response);
+            }
+        }
+        let mut client = control_client(&controller.channel);
+        let response = with_deadline(client.execute(call.clone()), ATTEMPT_TIMEOUT);
+        Ok(Box::pin(response).await?.into_inner())
     }
 
     /// Returns the next response, or `None` when it is time to try another controller as well.
@@ -349,8 +522,18 @@ impl ControllerClient {
 }
 
 impl ControllerPeer {
+    /// Whether the sender of `leader` leads, and is not this controller under another address.
+    pub(crate) fn is_replaced_by(&self, leader: &pb::GroupLeader) -> bool {
+        leader.is_responder && leader.responder_id != self.node_id.load(Relaxed)
+    }
+
     pub(crate) fn channel(&self) -> Channel {
         self.channel.clone()
+    }
+
+    fn record_response(&self) {
+        self.failed_at.store(0, Relaxed);
+        self.is_reachable.store(true, Relaxed);
     }
 
     fn status(&self) -> ControllerStatus {
@@ -361,35 +544,9 @@ impl ControllerPeer {
     }
 }
 
-/// A controller and the result of an attempt there.
-type Attempt = (Arc<ControllerPeer>, Result<pb::ControlResponse>);
-
-fn unavailable(text: &str) -> Error {
-    Error::new(ErrorCode::Unavailable, text)
-}
-
-async fn attempt(
-    controller: Arc<ControllerPeer>,
-    call: pb::ControlCall,
-    rejections: &UpgradeRejections,
-) -> Attempt {
-    let mut client =
-        ControlClient::new(controller.channel.clone()).max_decoding_message_size(MESSAGE_MAX_BYTES);
-    let response = tokio::time::timeout(ATTEMPT_TIMEOUT, client.execute(call)).await;
-    let result = match response {
-        Ok(Ok(response)) => match decode_response(response.get_ref()) {
-            Err(error) if error.is_not_done() => {
-                rejections.add(error.clone());
-                Err(error)
-            }
-            Err(error) if error.code == ErrorCode::Unavailable => Err(error),
-            _ => Ok(response.into_inner()),
-        },
-        Ok(Err(status)) => Err(hearth_proto::status::from_status(&status)),
-        Err(_) => Err(unavailable("a controller did not respond in time")),
-    };
-    (controller, result)
-}
+/// A controller and the result of an attempt there. The outer error means that the operation must be
+/// retried.
+type Attempt = (Arc<ControllerPeer>, Result<Result<ControlReply>>);
 
 async fn query_capacity(
     controller: Arc<ControllerPeer>,

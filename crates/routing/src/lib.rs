@@ -10,6 +10,7 @@
 //!
 //! Nothing here is durable, and any number of gateways serve one cluster side by side.
 
+mod batcher;
 mod blobs;
 mod budget;
 mod catalog;
@@ -19,6 +20,7 @@ mod drain;
 pub mod durable;
 mod functions;
 mod invoke;
+mod leaders;
 pub mod lineage;
 mod messages;
 mod metrics;

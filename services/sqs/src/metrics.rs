@@ -13,7 +13,7 @@ use hearth_core::ids::AccountId;
 use hearth_core::store::JsonBody;
 use hearth_core::usage::items::{FIFO_MESSAGES, QUEUE_MESSAGES, chunks};
 use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
-use hearth_kit::messages::{QueueCounts, Target};
+use hearth_kit::messages::QueueCounts;
 use hearth_kit::{BackgroundTaskFuture, Context, Error, MetricScope};
 
 use crate::address::QueueRef;
@@ -41,20 +41,25 @@ pub(crate) fn number<T: TryInto<u32>>(count: T) -> f64 {
     f64::from(count.try_into().unwrap_or(u32::MAX))
 }
 
-/// Counts a message that a producer has sent.
-pub(crate) fn record_sent(cx: &Context, target: &Target, bytes: usize) {
-    let name = target.key.name.split('/').next().unwrap_or_default();
-    let values = [
-        ("NumberOfMessagesSent", "Count", 1.0),
-        ("SentMessageSize", "Bytes", number(bytes)),
-    ];
-    count(cx, &target.account, name, &values);
-    let item = if name.ends_with(".fifo") {
+/// Counts the messages that a producer has sent, which have these sizes in bytes.
+pub(crate) fn record_sent(cx: &Context, queue: &QueueRef, sizes: &[usize]) {
+    if sizes.is_empty() {
+        return;
+    }
+    let counts = sizes.iter().map(|_| ("NumberOfMessagesSent", "Count", 1.0));
+    let bytes = sizes
+        .iter()
+        .map(|size| ("SentMessageSize", "Bytes", number(*size)));
+    let values = Vec::from_iter(counts.chain(bytes));
+    count(cx, &queue.account, &queue.name, &values);
+
+    let item = if queue.is_fifo() {
         FIFO_MESSAGES
     } else {
         QUEUE_MESSAGES
     };
-    cx.record_usage(&target.account, item, &format!("sqs:{name}"), chunks(bytes));
+    let amount = sizes.iter().map(|size| chunks(*size)).sum();
+    cx.record_usage(&queue.account, item, &format!("sqs:{}", queue.name), amount);
 }
 
 /// Records the depth metrics of a queue: its numbers of visible, hidden and delayed messages, and

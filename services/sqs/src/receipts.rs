@@ -83,49 +83,65 @@ pub(crate) fn handle(leased: &QueueLease, queue_id: &str) -> String {
     URL_SAFE_NO_PAD.encode([numbers.as_slice(), &digest(&numbers, queue_id)].concat())
 }
 
-/// Applies a change, such as a deletion or a new visibility timeout, to the message of a receipt
-/// handle. Returns whether the change was applied.
-async fn apply_step(
-    cx: &Context,
-    view: &QueueView,
-    handle: &str,
-    step: MessageStep,
-) -> Result<bool, Error> {
+fn read_handle(view: &QueueView, handle: &str) -> Result<Receipt, Error> {
     if handle.is_empty() {
         return Err(missing("ReceiptHandle"));
     }
-    let receipt = Receipt::read(handle, &view.queue.id).ok_or_else(|| {
+    Receipt::read(handle, &view.queue.id).ok_or_else(|| {
         let text = format!("The input receipt handle \"{handle}\" is not a valid receipt handle.");
         Error::new(codes::RECEIPT_HANDLE_IS_INVALID, text)
-    })?;
-    let change = [MessageChange {
-        lease: receipt.lease,
-        step,
-    }];
-    let taken = cx.platform.messages().change(receipt.group, &change).await;
-    Ok(taken.map_err(from_log_error)?.contains(&true))
+    })
 }
 
+/// Applies a change, such as a deletion or a new visibility timeout, to messages of one queue.
+/// Returns for each whether the change was applied.
+async fn apply_step(
+    cx: &Context,
+    receipts: &[Receipt],
+    step: &MessageStep,
+) -> hearth_core::Result<Vec<bool>> {
+    let change = |receipt: &Receipt| MessageChange {
+        lease: receipt.lease,
+        step: step.clone(),
+    };
+    // All messages of a queue are in one group.
+    let Some(Receipt { group, .. }) = receipts.first() else {
+        return Ok(Vec::new());
+    };
+    let changes = Vec::from_iter(receipts.iter().map(change));
+    cx.platform.messages().change(*group, &changes).await
+}
+
+/// Deletes the messages of receipt handles, and returns the result for each.
 async fn delete(
     cx: &Context,
     address: &QueueRef,
     view: &QueueView,
-    handle: &str,
-) -> Result<(), Error> {
+    handles: &[&str],
+) -> Vec<Result<(), Error>> {
     let in_time = address.is_fifo();
-    let is_deleted = apply_step(cx, view, handle, MessageStep::Delete { in_time }).await?;
-    if is_deleted {
-        let deleted = [("NumberOfMessagesDeleted", "Count", 1.0)];
-        metrics::count(cx, &address.account, &address.name, &deleted);
-    }
-    if in_time && !is_deleted {
-        return Err(invalid_parameter(
-            handle,
-            "ReceiptHandle",
-            "The receipt handle has expired.",
-        ));
-    }
-    Ok(())
+    let receipts = Vec::from_iter(handles.iter().map(|handle| read_handle(view, handle)));
+    let valid = Vec::from_iter(receipts.iter().flatten().copied());
+    let applied = apply_step(cx, &valid, &MessageStep::Delete { in_time }).await;
+
+    let deleted = applied.iter().flatten().filter(|is_deleted| **is_deleted);
+    let counts = Vec::from_iter(deleted.map(|_| ("NumberOfMessagesDeleted", "Count", 1.0)));
+    metrics::count(cx, &address.account, &address.name, &counts);
+
+    let mut applied = applied.map(Vec::into_iter);
+    let result = |(handle, receipt): (&&str, Result<Receipt, Error>)| {
+        receipt?;
+        let applied = applied.as_mut();
+        let is_deleted = applied
+            .map_err(|error| from_log_error(error.clone()))?
+            .next();
+        if in_time && is_deleted != Some(true) {
+            let reason = "The receipt handle has expired.";
+            return Err(invalid_parameter(handle, "ReceiptHandle", reason));
+        }
+        Ok(())
+    };
+    handles.iter().zip(receipts).map(result).collect()
 }
 
 async fn hide(
@@ -137,7 +153,9 @@ async fn hide(
     let seconds = seconds.ok_or_else(|| missing("VisibilityTimeout"))?;
     let time_ms = hidden_ms(seconds)?;
     let until = UnixMs(cx.platform.unix_ms().saturating_add(time_ms));
-    if apply_step(cx, view, handle, MessageStep::Hold { until }).await? {
+    let receipts = [read_handle(view, handle)?];
+    let applied = apply_step(cx, &receipts, &MessageStep::Hold { until }).await;
+    if applied.map_err(from_log_error)? == [true] {
         return Ok(());
     }
     let reason = "Message does not exist or is not available for visibility timeout change.";
@@ -155,7 +173,8 @@ pub(crate) fn hidden_ms(seconds: i32) -> Result<u64, Error> {
 
 pub(crate) async fn delete_message(cx: &Context, input: DeleteMessageRequest) -> Result<(), Error> {
     let (address, view) = documents::queue_by_url(cx, &input.queue_url).await?;
-    delete(cx, &address, &view, &input.receipt_handle).await
+    let results = delete(cx, &address, &view, &[&input.receipt_handle]).await;
+    results.into_iter().collect()
 }
 
 pub(crate) async fn delete_message_batch(
@@ -168,22 +187,17 @@ pub(crate) async fn delete_message_batch(
         "DeleteMessageBatchRequestEntry",
         entries.iter().map(|entry| entry.id.as_deref()),
     )?;
-    let (address, view) = (&address, &*view);
-    let deleting = entries.into_iter().map(|entry| async move {
-        let deleted = delete(
-            cx,
-            address,
-            view,
-            entry.receipt_handle.as_deref().unwrap_or_default(),
-        )
-        .await;
+    let handles = entries.iter().map(|entry| entry.receipt_handle.as_deref());
+    let handles = Vec::from_iter(handles.map(Option::unwrap_or_default));
+    let results = delete(cx, &address, &view, &handles).await;
+    let results = entries.into_iter().zip(results).map(|(entry, deleted)| {
         let id = entry.id.clone();
         (
             entry.id,
             deleted.map(|()| DeleteMessageBatchResultEntry { id }),
         )
     });
-    let (successful, failed) = batch::split(futures::future::join_all(deleting).await);
+    let (successful, failed) = batch::split(results);
     Ok(DeleteMessageBatchResult { successful, failed })
 }
 

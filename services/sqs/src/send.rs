@@ -6,9 +6,8 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{BufMut as _, Bytes, BytesMut};
-use futures::future::join_all;
 use hearth_core::store::JsonBody;
-use hearth_kit::messages::{MessageOptions, OutgoingMessage};
+use hearth_kit::messages::{MessageOptions, OutgoingMessage, SendReceipt};
 use hearth_kit::{Context, Error, KeyUse};
 use sha2::{Digest as _, Sha256};
 
@@ -62,7 +61,11 @@ pub(crate) async fn send_message(
         message_group_id: input.message_group_id,
     };
     check_ids(&address, &view, &entry)?;
-    let sent = send(cx, prepare(cx, &address, &view, entry)?).await?;
+    let ready = prepare(cx, &address, &view, entry)?;
+    let bytes = ready.message.payload.len();
+    let receipt = cx.platform.messages().send(ready.message, ready.options);
+    let sent = with_receipt(ready.result, receipt.await.map_err(from_log_error)?);
+    metrics::record_sent(cx, &address, &[bytes]);
     Ok(SendMessageResult {
         md5_of_message_body: sent.md5_of_message_body,
         md5_of_message_attributes: sent.md5_of_message_attributes,
@@ -90,34 +93,31 @@ pub(crate) async fn send_message_batch(
     if bytes > BATCH_MAX_BYTES {
         return Err(batch_too_long(BATCH_MAX_BYTES, bytes));
     }
-    // The message log stores messages in the order in which they are sent to it. So the entries of
-    // one FIFO message group are sent sequentially. Entries for a standard queue are all sent
-    // concurrently.
-    let mut groups: BTreeMap<String, Vec<_>> = BTreeMap::new();
-    for (position, entry) in entries.into_iter().enumerate() {
-        let group = entry.message_group_id.clone();
-        let group = group.filter(|_| address.is_fifo());
-        let (group, id) = (
-            group.unwrap_or_else(|| position.to_string()),
-            entry.id.clone(),
-        );
-        let ready = prepare(cx, &address, &view, entry);
-        groups.entry(group).or_default().push((position, id, ready));
+
+    let (mut messages, mut prepared) = (Vec::new(), Vec::new());
+    for entry in entries {
+        let id = entry.id.clone();
+        let result = prepare(cx, &address, &view, entry).map(|ready| {
+            let bytes = ready.message.payload.len();
+            messages.push((ready.message, ready.options));
+            (ready.result, bytes)
+        });
+        prepared.push((id, result));
     }
-    let sending = groups.into_values().map(|group| async move {
-        let mut results = Vec::new();
-        for (position, id, ready) in group {
-            let sent = match ready {
-                Ok(ready) => send(cx, ready).await,
-                Err(error) => Err(error),
-            };
-            results.push((position, (id, sent)));
-        }
-        results
-    });
-    let mut results: Vec<_> = join_all(sending).await.into_iter().flatten().collect();
-    results.sort_by_key(|(position, _)| *position);
-    let (successful, failed) = batch::split(results.into_iter().map(|(_, result)| result));
+
+    let mut receipts = cx.platform.messages().send_all(messages).await.into_iter();
+    let mut sizes = Vec::new();
+    let mut complete = |(result, bytes)| {
+        let missing = || Error::internal_failure("The message log has no result for a message.");
+        let receipt = receipts.next().ok_or_else(missing)?;
+        let receipt = receipt.map_err(from_log_error)?;
+        sizes.push(bytes);
+        Ok(with_receipt(result, receipt))
+    };
+    let results = prepared.into_iter();
+    let results = results.map(|(id, result)| (id, result.and_then(&mut complete)));
+    let (successful, failed) = batch::split(results);
+    metrics::record_sent(cx, &address, &sizes);
     Ok(SendMessageBatchResult { successful, failed })
 }
 
@@ -326,20 +326,15 @@ fn unique(parts: &[&str]) -> String {
     URL_SAFE_NO_PAD.encode(digest.finalize())
 }
 
-async fn send(cx: &Context, ready: PreparedMessage) -> Result<SendMessageBatchResultEntry, Error> {
-    let mut result = ready.result;
-    let (target, bytes) = (ready.message.target.clone(), ready.message.payload.len());
-    let sent = cx
-        .platform
-        .messages()
-        .send(ready.message, ready.options)
-        .await;
-    let sent = sent.map_err(from_log_error)?;
-    metrics::record_sent(cx, &target, bytes);
+/// Completes the result for a message of a FIFO queue with what the log has decided.
+fn with_receipt(
+    mut result: SendMessageBatchResultEntry,
+    receipt: SendReceipt,
+) -> SendMessageBatchResultEntry {
     if result.sequence_number.is_some() {
-        result.sequence_number = Some(sequence(sent.number));
+        result.sequence_number = Some(sequence(receipt.number));
         // If the message is a duplicate, the response has the id of the original message.
-        result.message_id = sent.id.split('/').next().map(str::to_owned);
+        result.message_id = receipt.id.split('/').next().map(str::to_owned);
     }
-    Ok(result)
+    result
 }

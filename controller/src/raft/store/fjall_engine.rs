@@ -6,6 +6,7 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 
+use fjall::config::BlockSizePolicy;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 
 use crate::raft::storage::{LogChange, LogEngine, LogKey, LogValues};
@@ -19,6 +20,9 @@ const MEMTABLE_BYTES: u64 = 8 * 1024 * 1024;
 /// Maximum total size of fjall's journals, bytes. At this size, fjall flushes memtables so that it
 /// can delete journals.
 const JOURNAL_BYTES: u64 = 128 * 1024 * 1024;
+/// Size of the blocks of tables that are read in order, bytes. Each block has an index entry and a
+/// checksum, and fjall's default holds only three messages of 1 kB.
+pub(super) const SEQUENTIAL_BLOCK_BYTES: u32 = 32 * 1024;
 /// Number of fjall's worker threads. In fjall 3.1, a worker that rotates a memtable blocks until
 /// there is room in a queue that only workers drain, so a single worker would deadlock. Each of the
 /// two keyspaces may block one worker, and the third keeps draining the queue.
@@ -50,8 +54,10 @@ impl FjallEngine {
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         let db = open_database(dir, CACHE_BYTES)?;
         let options = || KeyspaceCreateOptions::default().max_memtable_size(MEMTABLE_BYTES);
+        let large_blocks = BlockSizePolicy::all(SEQUENTIAL_BLOCK_BYTES);
+        let log_options = || options().data_block_size_policy(large_blocks);
         let engine = Self {
-            log: db.keyspace("log", options).map_err(to_io_error)?,
+            log: db.keyspace("log", log_options).map_err(to_io_error)?,
             meta: db.keyspace("meta", options).map_err(to_io_error)?,
             db,
         };

@@ -5,13 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{io, iter};
 
-use fjall::config::{BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy};
+use fjall::config::{
+    BlockSizePolicy, BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy,
+};
 use fjall::{
     AnyTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable as _, Snapshot,
 };
 use hearth_core::messages::PAYLOAD_TABLE;
 
-use super::fjall_engine::{open_database, to_io_error};
+use super::fjall_engine::{SEQUENTIAL_BLOCK_BYTES, open_database, to_io_error};
 use crate::raft::storage::{StateChange, StateEngine, StateEntries, StateScan, StateView};
 
 /// Size of the block cache, bytes.
@@ -65,8 +67,12 @@ impl FjallState {
                 .filter_block_partitioning_policy(PartitioningPolicy::all(true))
                 .index_block_partitioning_policy(PartitioningPolicy::all(true))
         };
+        let large_blocks = BlockSizePolicy::all(SEQUENTIAL_BLOCK_BYTES);
+        let payload_options = || options().data_block_size_policy(large_blocks);
         let keyspaces = Keyspaces {
-            payloads: db.keyspace("payloads", options).map_err(to_io_error)?,
+            payloads: db
+                .keyspace("payloads", payload_options)
+                .map_err(to_io_error)?,
             indexes: db.keyspace("indexes", options).map_err(to_io_error)?,
         };
         File::open(dir)?.sync_all()?;

@@ -32,6 +32,21 @@ pub enum Command {
     },
     /// Removes all open messages of a queue, in a time that does not depend on their number.
     Purge { target: Target },
+    /// Leases the first due messages of one target. They are chosen when the command is applied, so
+    /// the earlier commands of its batch count. Level 2.
+    Receive {
+        target: Target,
+        /// The maximum number of messages.
+        count: usize,
+        /// If the chosen messages have more bytes than this, none is leased.
+        max_bytes: u64,
+        /// The consumer.
+        holder: NodeId,
+        /// The end of the leases.
+        until: UnixMs,
+        /// The current time.
+        now: UnixMs,
+    },
 }
 
 /// A message as its sender submits it to the log.
@@ -62,9 +77,9 @@ impl NewMessage {
 /// One lease of one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LeaseId {
-    /// The message's number: the index of the Raft log record that appended it.
+    /// The message's number: the position of the command that appended it.
     pub number: u64,
-    /// The lease's epoch: the index of the Raft log record that created the lease.
+    /// The lease's epoch: the position of the command that created the lease.
     pub epoch: u64,
 }
 
@@ -141,6 +156,10 @@ pub enum Reply {
     },
     /// The reply to `Append` if the log rejected the message.
     Refused(AppendRejection),
+    /// The reply to `Receive`: the numbers of the messages, in the order of delivery.
+    Leased(Vec<u64>),
+    /// The reply to `Receive` if the messages exceed its size limit.
+    TooLarge,
 }
 
 /// Why a message is rejected.

@@ -2,7 +2,7 @@
 //! deterministic, and handles every command. Each command is evaluated at the timestamp that it
 //! carries, so a proposer with a wrong clock cannot affect later commands.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Add;
 
 use super::capacity::{GroupCapacity, LogUsage};
@@ -12,6 +12,7 @@ use super::command::{
 use super::index::{MessageRecord, TargetQueue};
 use super::message::{AttemptProgress, Message, MessageOutcome, MessagePhase, Target};
 use super::retention::SettledRetention;
+use super::round_robin::LeaseFilter;
 use super::store::{MemoryStore, OrderedStore, Table, end, number};
 use crate::ids::{AccountId, UnixMs};
 use crate::limits::MESSAGE_ID_MAX_BYTES;
@@ -27,6 +28,8 @@ pub struct MessageGroupState<S = MemoryStore> {
     pub(super) targets: BTreeMap<AccountId, BTreeMap<Key, u64>>,
     /// The size of all messages.
     pub(super) bytes: u64,
+    /// The queues whose counters the running batch has changed. They are stored once, at its end.
+    pub(super) changed_queues: BTreeSet<u64>,
 }
 
 /// The statistics of one target's open messages.
@@ -111,9 +114,39 @@ impl MessageFilter {
 }
 
 impl<S: OrderedStore> MessageGroupState<S> {
-    /// Applies the command at Raft log position `index`. It never fails: a command that cannot be
-    /// applied gets a reply that says so.
-    pub fn apply(&mut self, index: u64, command: Command, payload: &[u8]) -> Reply {
+    /// Applies the command at `position`. It never fails: a command that cannot be applied gets a
+    /// reply that says so.
+    pub fn apply(&mut self, position: u64, command: Command, payload: &[u8]) -> Reply {
+        let reply = self.execute(position, command, payload, |_, _| Reply::Kept);
+        self.store_counters();
+        reply
+    }
+
+    /// Applies commands with their payloads at consecutive positions, which start at `first`. The
+    /// reply `Kept` means that the message's number is the position of its command. For a message
+    /// that was stored before, the reply is `Duplicate`.
+    pub fn apply_all<P: AsRef<[u8]>>(
+        &mut self,
+        first: u64,
+        batch: Vec<(Command, P)>,
+    ) -> Vec<Reply> {
+        let repeated = |id, number| Reply::Duplicate { id, number };
+        let replies = (first..).zip(batch).map(|(position, (command, payload))| {
+            self.execute(position, command, payload.as_ref(), repeated)
+        });
+        let replies = replies.collect();
+        self.store_counters();
+        replies
+    }
+
+    /// `repeated` returns the reply for the id and the number of a message that is appended again.
+    fn execute(
+        &mut self,
+        position: u64,
+        command: Command,
+        payload: &[u8],
+        repeated: fn(String, u64) -> Reply,
+    ) -> Reply {
         match command {
             Command::Append {
                 message,
@@ -128,30 +161,68 @@ impl<S: OrderedStore> MessageGroupState<S> {
                 }
                 match self.check(&message, capacity) {
                     Err(rejection) => Reply::Refused(rejection),
-                    Ok(()) => {
-                        self.append(index, message, payload, now);
+                    Ok(Some(number)) => repeated(message.id, number),
+                    Ok(None) => {
+                        self.append(position, message, payload, now);
                         Reply::Kept
                     }
                 }
             }
             Command::Change { changes, now } => {
-                let taken = changes.iter().map(|change| self.change(change, index, now));
+                let taken = changes.iter().map(|one| self.change(one, position, now));
                 Reply::Changed(taken.collect())
             }
             Command::Purge { target } => {
                 self.purge(&target);
                 Reply::Changed(Vec::new())
             }
+            Command::Receive {
+                target,
+                count,
+                max_bytes,
+                holder,
+                until,
+                now,
+            } => {
+                let want = LeaseFilter {
+                    count,
+                    ..LeaseFilter::default()
+                };
+                let due = self.due_messages(&target, &want, now);
+                if due.iter().map(Message::bytes).sum::<u64>() > max_bytes {
+                    return Reply::TooLarge;
+                }
+                self.lease_all(due, &MessageStep::Lease { holder, until }, position, now)
+            }
         }
     }
 
-    /// Checks that this Raft group can accept a message, or already has it. The proposer also calls
-    /// this in advance, so that the payload of a rejected message is not replicated.
+    /// Leases due messages of one target.
+    fn lease_all(
+        &mut self,
+        due: Vec<Message>,
+        step: &MessageStep,
+        position: u64,
+        now: UnixMs,
+    ) -> Reply {
+        let mut numbers = Vec::with_capacity(due.len());
+        for message in due {
+            if let Some((queue, _)) = self.queue_of(&message.target) {
+                numbers.push(message.number);
+                self.apply_step(&MessageRecord { queue, message }, step, position, now);
+            }
+        }
+        Reply::Leased(numbers)
+    }
+
+    /// Checks that this Raft group can accept a message, or already has it. Returns its number in
+    /// that case. The proposer also calls this in advance, so that the payload of a rejected message
+    /// is not replicated.
     pub fn check(
         &self,
         message: &NewMessage,
         capacity: GroupCapacity,
-    ) -> Result<(), AppendRejection> {
+    ) -> Result<Option<u64>, AppendRejection> {
         let id = &message.id;
         if !(1..=MESSAGE_ID_MAX_BYTES).contains(&id.len()) {
             let limit = u32::try_from(MESSAGE_ID_MAX_BYTES).unwrap_or(u32::MAX);
@@ -162,8 +233,17 @@ impl<S: OrderedStore> MessageGroupState<S> {
                 && known.details == message.details
                 && known.payload_bytes == message.payload_bytes;
             let taken = || AppendRejection::IdTaken { id: id.clone() };
-            return is_same.then_some(()).ok_or_else(taken);
+            return is_same.then_some(Some(known.number)).ok_or_else(taken);
         }
+        self.check_capacity(message, capacity).map(|()| None)
+    }
+
+    /// Checks that this Raft group has room for one more message. It does not read the store.
+    pub fn check_capacity(
+        &self,
+        message: &NewMessage,
+        capacity: GroupCapacity,
+    ) -> Result<(), AppendRejection> {
         let open = self
             .queue_of(&message.target)
             .map_or(0, |(_, queue)| queue.open);
@@ -181,9 +261,6 @@ impl<S: OrderedStore> MessageGroupState<S> {
     }
 
     fn append(&mut self, number: u64, new: NewMessage, payload: &[u8], now: UnixMs) {
-        if self.number_of(&new.id).is_some() {
-            return;
-        }
         let message = Message {
             number,
             id: new.id,
@@ -198,11 +275,11 @@ impl<S: OrderedStore> MessageGroupState<S> {
             first_leased: None,
             tried: Vec::new(),
         };
-        self.insert(message, payload);
+        self.add(message, payload);
     }
 
     /// Applies a step to a message. Returns whether it was applied.
-    fn change(&mut self, change: &MessageChange, index: u64, now: UnixMs) -> bool {
+    fn change(&mut self, change: &MessageChange, position: u64, now: UnixMs) -> bool {
         let LeaseId { number, epoch } = change.lease;
         let is_deletion = matches!(change.step, MessageStep::Delete { .. });
         let Some(old) = self.record(number) else {
@@ -235,10 +312,21 @@ impl<S: OrderedStore> MessageGroupState<S> {
             }
             return is_over;
         }
+        self.apply_step(&old, &change.step, position, now)
+    }
+
+    /// Moves a message to its next phase. Returns false if the step is not valid in the current one.
+    fn apply_step(
+        &mut self,
+        old: &MessageRecord,
+        step: &MessageStep,
+        position: u64,
+        now: UnixMs,
+    ) -> bool {
         let mut new = old.clone();
-        let is_taken = new.message.apply_step(&change.step, index, now);
+        let is_taken = new.message.apply_step(step, position, now);
         if is_taken {
-            self.replace(Some(&old), Some(&new));
+            self.replace(Some(old), Some(&new));
         }
         is_taken
     }

@@ -36,7 +36,10 @@ pub(super) struct MessageRecord {
 }
 
 fn json(value: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("records have no failing serializers")
+    // Most records fit, so the buffer does not grow.
+    let mut text = Vec::with_capacity(640);
+    serde_json::to_writer(&mut text, value).expect("records have no failing serializers");
+    text
 }
 
 impl MessageRecord {
@@ -108,6 +111,7 @@ impl<S: OrderedStore> MessageGroupState<S> {
             queues: Default::default(),
             targets: Default::default(),
             bytes: 0,
+            changed_queues: Default::default(),
         };
         for key in keys {
             if let Some(queue) = state.read_json(&key) {
@@ -148,13 +152,26 @@ impl<S: OrderedStore> MessageGroupState<S> {
             && let Some(queue) = self.queues.get_mut(&id)
         {
             queue.is_purged = true;
-            self.store.set(Table::Queues.key(&[id]), Some(json(queue)));
+            self.changed_queues.insert(id);
             self.detach(target);
         }
     }
 
     /// Stores a message in any phase, whose number and id are new.
     pub fn insert(&mut self, message: Message, payload: &[u8]) {
+        self.add(message, payload);
+        self.store_counters();
+    }
+
+    /// Writes the counters that have changed to the store.
+    pub(super) fn store_counters(&mut self) {
+        while let Some(id) = self.changed_queues.pop_first() {
+            let counters = self.queues.get(&id).map(json);
+            self.store.set(Table::Queues.key(&[id]), counters);
+        }
+    }
+
+    pub(super) fn add(&mut self, message: Message, payload: &[u8]) {
         let number = message.number;
         let known = self.queue_of(&message.target).map(|(id, _)| id);
         if known.is_none() {
@@ -173,10 +190,10 @@ impl<S: OrderedStore> MessageGroupState<S> {
             self.add_queue(number, queue);
         }
         let id = Table::Ids.text_key(&[], &message.id);
-        self.store.set(id, Some(extend(Vec::new(), &[number])));
+        self.store.create(id, extend(Vec::new(), &[number]));
         if message.needs_payload() {
             let key = Table::Payloads.key(&[number]);
-            self.store.set(key, Some(payload.to_vec()));
+            self.store.create(key, payload.to_vec());
         }
         let queue = known.unwrap_or(number);
         self.replace(None, Some(&MessageRecord { queue, message }));
@@ -190,22 +207,28 @@ impl<S: OrderedStore> MessageGroupState<S> {
         let keys = |record: Option<&MessageRecord>| {
             record.map(MessageRecord::index_keys).unwrap_or_default()
         };
-        let (before, after) = (keys(old), keys(new));
-        for key in before.iter().filter(|key| !after.contains(key)) {
-            self.store.set(key.clone(), None);
+        let (mut before, mut after) = (keys(old), keys(new));
+        before.retain(|key| after.extract_if(.., |same| same == key).next().is_none());
+        before.into_iter().for_each(|key| self.store.set(key, None));
+        for key in after {
+            self.store.create(key, Vec::new());
         }
-        for key in after.into_iter().filter(|key| !before.contains(key)) {
-            self.store.set(key, Some(Vec::new()));
-        }
+
         let number = message.number;
-        self.store
-            .set(Table::Messages.key(&[number]), new.map(json));
+        let key = Table::Messages.key(&[number]);
+        match (old, new) {
+            (None, Some(new)) => self.store.create(key, json(new)),
+            _ => self.store.set(key, new.map(json)),
+        }
         if new.is_none() {
             self.store.set(Table::Ids.text_key(&[], &message.id), None);
         }
-        if !new.is_some_and(|new| new.message.needs_payload()) {
+        let has_payload =
+            |one: Option<&MessageRecord>| one.is_some_and(|one| one.message.needs_payload());
+        if has_payload(old) && !has_payload(new) {
             self.store.set(Table::Payloads.key(&[number]), None);
         }
+
         self.update_fifo_group(old, new);
         let Some(mut queue) = self.queues.remove(id) else {
             return;
@@ -218,8 +241,7 @@ impl<S: OrderedStore> MessageGroupState<S> {
             }
         }
         self.bytes = self.bytes.saturating_add(queue.bytes);
-        let value = (queue.bytes > 0).then(|| json(&queue));
-        self.store.set(Table::Queues.key(&[*id]), value);
+        self.changed_queues.insert(*id);
         if queue.bytes > 0 {
             self.queues.insert(*id, queue);
         } else if !queue.is_purged {

@@ -18,10 +18,23 @@ pub struct Target {
     pub key: Key,
 }
 
+impl Target {
+    /// Returns the number of the Raft group that holds the target's messages, out of `groups`. The
+    /// mapping must never change, so that all messages of a target stay in one group.
+    pub fn group(&self, groups: u32) -> u32 {
+        let mut hash = crc32fast::Hasher::new();
+        for part in [self.account.as_str(), &self.key.kind, &self.key.name] {
+            hash.update(part.as_bytes());
+            hash.update(&[0]);
+        }
+        hash.finalize() % groups.max(1)
+    }
+}
+
 /// A message of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
-    /// The index of the Raft log record that appended the message. Numbers are unique within a Raft
+    /// The position of the command that appended the message. Numbers are unique within a Raft
     /// group, and increase in order of acceptance.
     pub number: u64,
     /// The id that the sender chose. A second append with the same id is treated as the same
@@ -37,7 +50,7 @@ pub struct Message {
     pub accepted: UnixMs,
     /// Attempts so far.
     pub progress: AttemptProgress,
-    /// The index of the Raft log record that created the newest lease, or zero if the message was
+    /// The position of the command that created the newest lease, or zero if the message was
     /// never leased.
     pub epoch: u64,
     /// The current state.
@@ -195,14 +208,14 @@ impl Message {
         self.tried.push(AttemptRecord { at, end });
     }
 
-    /// Applies a step from the log record `index`. Returns false if the step is not valid in the
+    /// Applies a step from the command at `position`. Returns false if the step is not valid in the
     /// current phase.
-    pub(super) fn apply_step(&mut self, step: &MessageStep, index: u64, now: UnixMs) -> bool {
+    pub(super) fn apply_step(&mut self, step: &MessageStep, position: u64, now: UnixMs) -> bool {
         let is_due = self.due().is_some_and(|due| due <= now);
         match (step, &self.phase) {
             (MessageStep::Lease { holder, until }, _) if is_due => {
                 self.progress.attempts = self.progress.attempts.saturating_add(1);
-                self.epoch = index;
+                self.epoch = position;
                 if self.queue_options.is_some() {
                     self.first_leased.get_or_insert(now);
                 }

@@ -15,7 +15,10 @@
 //! A [`MessageGroupState`] is the state that several controllers replicate. Its `apply` knows about
 //! messages and leases, but nothing about fairness, order or retention: the leader chooses messages
 //! by [`RoundRobin`] and [`SettledRetention`], and the log records its choice. Such a rule can
-//! change without a new command.
+//! change without a new command. Only the order within one queue is part of a command, `Receive`.
+//!
+//! Each command has a position, which is higher than those of all earlier commands. One entry of the
+//! Raft log may have many commands (ADR 82).
 //!
 //! Messages of queues also have [`QueueMessageOptions`]: an expiry time, an ordering group, and a
 //! deduplication id. `MessageStep::Delete` removes them.
@@ -324,7 +327,7 @@ mod tests {
             log.group
                 .check(&message, GroupCapacity { bytes, ..capacity })
         };
-        assert_eq!(check(bytes), Ok(()));
+        assert_eq!(check(bytes), Ok(None));
         assert_eq!(check(bytes - 1), Err(AppendRejection::LogFull));
     }
 

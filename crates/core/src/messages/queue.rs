@@ -62,7 +62,7 @@ const HEADS_PAGE: usize = 16;
 
 impl<S: OrderedStore> MessageGroupState<S> {
     /// Updates a message's entry in its FIFO group, and the group's position among the others. Groups
-    /// are served by the rank of their first message, which is the log index of its newest lease or
+    /// are served by the rank of their first message, which is the position of its newest lease or
     /// else of its append. So a group that was just served goes behind the others.
     pub(super) fn update_fifo_group(
         &mut self,
@@ -89,16 +89,24 @@ impl<S: OrderedStore> MessageGroupState<S> {
                 .filter(|one| one.is_open())
             {
                 let key = extend(prefix.clone(), &[one.number, one.number.max(one.epoch)]);
-                self.store.set(key, value);
+                self.set_new(key, value);
             }
         }
         let after = head(&self.store);
         if before != after {
             for (key, value) in [(before, None), (after, Some(Vec::new()))] {
                 if let Some(key) = key {
-                    self.store.set(key, value);
+                    self.set_new(key, value);
                 }
             }
+        }
+    }
+
+    /// Creates a key that does not exist, or with `None` deletes one.
+    fn set_new(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
+        match value {
+            Some(value) => self.store.create(key, value),
+            None => self.store.set(key, None),
         }
     }
 
@@ -111,11 +119,15 @@ impl<S: OrderedStore> MessageGroupState<S> {
             _ => return,
         };
         let key = Table::Hidden.key(&[record.queue, due.0 / 1_000]);
-        let value = self.store.get(&key).unwrap_or_default();
-        let mut counts = [number(&value, 1), number(&value, 0)];
+        let stored = self.store.get(&key);
+        let value = stored.as_deref().unwrap_or_default();
+        let mut counts = [number(value, 1), number(value, 0)];
         counts[column] = counts[column].saturating_add_signed(sign);
         let value = (counts != [0, 0]).then(|| extend(Vec::new(), &counts));
-        self.store.set(key, value);
+        match stored {
+            Some(_) => self.store.set(key, value),
+            None => self.set_new(key, value),
+        }
     }
 
     /// Returns the numbers of a queue's first due messages, at most `max`.
@@ -365,6 +377,46 @@ mod tests {
         assert!(!delete(&mut log, &first[1], true, 30));
         assert_eq!(ids(&receive(&mut log, 9, 30)), ["a/2", "a/3"]);
         assert_eq!(ids(&receive(&mut log, 1, 31)), ["b/1"]);
+    }
+
+    fn receive_command(count: usize, max_bytes: u64) -> Command {
+        Command::Receive {
+            target: target("1/q"),
+            count,
+            max_bytes,
+            holder: crate::ids::NodeId(1),
+            until: UnixMs(30),
+            now: UnixMs(0),
+        }
+    }
+
+    #[test]
+    fn one_batch_deletes_messages_of_a_group_and_leases_the_next() {
+        let mut log = Log::default();
+        for name in ["a/1", "a/2", "a/3"] {
+            send(&mut log, name, None, 0);
+        }
+        let lease = receive(&mut log, 1, 0)[0].lease_id();
+        let step = MessageStep::Delete { in_time: true };
+        let (changes, now) = (vec![MessageChange { lease, step }], UnixMs(0));
+        let batch = [
+            receive_command(1, u64::MAX),
+            Command::Change { changes, now },
+            receive_command(2, 1_000),
+            receive_command(1, 1_000),
+            receive_command(1, u64::MAX),
+        ];
+        let replies = log.group.apply_all(10, batch.map(|one| (one, [])).into());
+        let (blocked, deleted) = (Reply::Leased(Vec::new()), Reply::Changed(vec![true]));
+        let next = Reply::Leased(vec![2]);
+        assert_eq!(
+            replies,
+            [blocked.clone(), deleted, Reply::TooLarge, next, blocked]
+        );
+        let leased = log.group.message(2).unwrap();
+        assert_eq!((leased.epoch, leased.progress.attempts), (13, 1));
+        assert_eq!(log.group.message(3).unwrap().progress.attempts, 0);
+        assert_eq!(MessageGroupState::open(log.group.store.clone()), log.group);
     }
 
     /// A store that counts the keys that are read.

@@ -13,6 +13,12 @@ pub trait OrderedStore {
     /// Sets the value of a key, or deletes the key.
     fn set(&mut self, key: Vec<u8>, value: Option<Vec<u8>>);
 
+    /// Sets the value of a key that does not exist. If it is deleted soon, a store on a disk need not
+    /// write it at all.
+    fn create(&mut self, key: Vec<u8>, value: Vec<u8>) {
+        self.set(key, Some(value));
+    }
+
     /// Returns at most `limit` keys of `from..to`, in order.
     fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<Vec<u8>>;
 
@@ -42,6 +48,12 @@ impl OrderedStore for MemoryStore {
         };
     }
 
+    /// Lets the tests of the rules find a key that exists, which a disk would bring back.
+    #[cfg(test)]
+    fn create(&mut self, key: Vec<u8>, value: Vec<u8>) {
+        assert_eq!(self.0.insert(key, value), None);
+    }
+
     fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<Vec<u8>> {
         let keys = self.0.range(from.to_vec()..).map(|(key, _)| key);
         let keys = keys.take_while(|key| key.as_slice() < to);
@@ -51,6 +63,9 @@ impl OrderedStore for MemoryStore {
 
 /// The first byte of the keys of payloads. A store may keep these values apart from the others.
 pub const PAYLOAD_TABLE: u8 = b'b';
+
+/// A capacity with which most keys never grow.
+const KEY_CAPACITY: usize = 56;
 
 /// The tables of the store, by the first byte of their keys. Each comment names the rest of the
 /// key. Numbers are big-endian. This layout is on disk, so it must stay readable.
@@ -92,7 +107,9 @@ pub(super) enum Table {
 impl Table {
     /// Builds a key, or a prefix of keys.
     pub(super) fn key(self, numbers: &[u64]) -> Vec<u8> {
-        extend(vec![self as u8], numbers)
+        let mut key = Vec::with_capacity(KEY_CAPACITY);
+        key.push(self as u8);
+        extend(key, numbers)
     }
 
     /// Builds a key that ends with a text. The text's length comes first, so that no such key is a

@@ -36,6 +36,7 @@ const TABLE: &[AccessRule] = &[
     ("BlobPeer", "GetBlob", &[CONTROLLER, WORKER]),
     ("BlobPeer", "*", &[CONTROLLER]),
     ("Control", "Execute", &[CONTROLLER, GATEWAY, OPERATOR]),
+    ("Control", "ExecuteBatch", &[GATEWAY]),
     ("Control", "NeedCapacity", &[CONTROLLER, GATEWAY]),
     // Only workers get functions' environments and the credentials of their roles, because they run
     // the functions. The controller restricts each worker to the functions that may run on it.

@@ -5,6 +5,8 @@
 //!     -> run -> delete the processed messages
 //! ```
 //!
+//! While the queue has a backlog, a slot deletes one batch and receives the next in one step.
+//!
 //! Messages that the function did not process stay in the queue. They are hidden until the queue's
 //! visibility timeout expires, and are then received again. The queue's own redrive policy says how
 //! often. A throttle does not count as one of these receives: the batch waits here for as long as
@@ -13,10 +15,12 @@
 
 mod hold;
 
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearth_aws_client::ServiceError;
+use futures::FutureExt as _;
+use hearth_aws_client::{RECEIVED_MAX, ServiceError};
 use hearth_core::Backoff;
 use hearth_core::events::FunctionKey;
 use hearth_core::ids::UnixMs;
@@ -91,7 +95,7 @@ pub(super) struct Reader {
 /// dropped first, because a reader that is woken by the released memory checks the slot count.
 #[derive(Debug)]
 struct BatchResources {
-    _slot: CounterGuard,
+    slot: CounterGuard,
     reservation: MemoryReservation,
 }
 
@@ -103,6 +107,17 @@ struct ReceivePermit {
     pause: Duration,
     held: BatchResources,
     run_slot: RunSlot,
+}
+
+/// A batch whose invocations are complete. It keeps its slot until its messages are deleted.
+#[derive(Debug)]
+struct CompletedBatch {
+    found: ResolvedReceiver,
+    /// The receipt handles of the processed messages that are still in the queue.
+    handles: Vec<String>,
+    held: BatchResources,
+    /// Whether the batch's last receive returned all the messages that it could.
+    has_backlog: bool,
 }
 
 /// The reason why there is no batch to run.
@@ -173,7 +188,7 @@ impl Reader {
                 permit = reader.acquire_permit() => permit,
             };
             let (reader, stop) = (Arc::clone(&reader), stop.clone());
-            batches.spawn(async move { reader.receive_and_run(permit, &stop).await });
+            batches.spawn(async move { reader.run_batches(permit, &stop).await });
         }
         while batches.join_next().await.is_some() {}
         info!(queue = reader.arn, %function, node, "this gateway no longer reads a queue");
@@ -184,33 +199,62 @@ impl Reader {
         let max = self.polls().max;
         let poll = self.polling.add_below(max).await;
         let slot = self.slots.add_below(self.rules.max_concurrency).await;
-        let run_slot = next_slot(
-            &self.run_slots,
-            &self.rejected,
-            &self.receiver.key,
-            &self.events.functions.node_env.clock,
-        )
-        .await;
+        let (run_slot, reservation) = self.acquire_capacity().await;
+        self.permit(poll, BatchResources { slot, reservation }, run_slot)
+    }
+
+    /// Waits until the function and the memory have room for a batch that has its slot.
+    async fn acquire_capacity(&self) -> (RunSlot, MemoryReservation) {
+        let (key, clock) = (&self.receiver.key, &self.events.functions.node_env.clock);
+        let run_slot = next_slot(&self.run_slots, &self.rejected, key, clock).await;
         // This is the mapping's only batch if no other batch slot is taken.
         let is_first = || self.slots.current() <= 1;
-        let mut reservation = self.memory.take(&self.receiver.key.account, is_first).await;
-        // Read the poll state only after the waits above, because other receives may have failed in
-        // the meantime.
+        (run_slot, self.memory.take(&key.account, is_first).await)
+    }
+
+    /// Combines the resources of a receive. It reads the poll state only now, because other receives
+    /// may have failed during the waits for them.
+    fn permit(
+        &self,
+        poll: CounterGuard,
+        mut held: BatchResources,
+        run_slot: RunSlot,
+    ) -> ReceivePermit {
         let polls = *self.polls();
-        reservation.reserve(polls.bytes);
+        held.reservation.reserve(polls.bytes);
         ReceivePermit {
             poll,
             pause: polls.pause,
-            held: BatchResources {
-                _slot: slot,
-                reservation,
-            },
+            held,
             run_slot,
         }
     }
 
-    /// Receives a batch and runs it.
-    async fn receive_and_run(&self, permit: ReceivePermit, stop: &CancellationToken) {
+    /// Runs batches in one slot, for as long as the next one need not wait. Its receive starts
+    /// together with the deletion of the last one, so that both share an entry of the message log.
+    async fn run_batches(&self, permit: ReceivePermit, stop: &CancellationToken) {
+        let mut completed = Box::pin(self.receive_and_run(permit, stop)).await;
+        while let Some(batch) = completed {
+            let deletion = self.delete_processed(&batch.found, &batch.handles);
+            let may_continue = batch.has_backlog && !stop.is_cancelled();
+            let capacity = may_continue.then(|| self.acquire_capacity().now_or_never());
+            let Some((run_slot, reservation)) = capacity.flatten() else {
+                return deletion.await;
+            };
+            let slot = batch.held.slot;
+            let held = BatchResources { slot, reservation };
+            let permit = self.permit(self.polling.add(), held, run_slot);
+            let next = Box::pin(self.receive_and_run(permit, stop));
+            ((), completed) = futures::future::join(deletion, next).await;
+        }
+    }
+
+    /// Receives a batch and runs it. Returns `None` if there was none.
+    async fn receive_and_run(
+        &self,
+        permit: ReceivePermit,
+        stop: &CancellationToken,
+    ) -> Option<CompletedBatch> {
         let ReceivePermit {
             poll,
             pause,
@@ -224,16 +268,25 @@ impl Reader {
                 // Keep counting this receive as in flight until the pause ends, so that no other
                 // receive starts in its place.
                 self.pause(&error, pause, stop).await;
-                return;
+                return None;
             }
         };
         let ((messages, requested), bytes) = (received.last, received.batch.bytes);
         self.polls().on_batch(messages, requested, bytes);
         drop(poll);
-        if bytes > 0 {
-            held.reservation.fit(bytes);
-            self.handle(&found, received, run_slot).await;
+        if bytes == 0 {
+            return None;
         }
+
+        held.reservation.fit(bytes);
+        let handles = self.handle(&found, received, run_slot).await;
+        held.reservation.fit(handles.iter().map(String::len).sum());
+        Some(CompletedBatch {
+            handles,
+            found,
+            held,
+            has_backlog: messages >= requested.min(RECEIVED_MAX),
+        })
     }
 
     async fn pause(&self, error: &NoBatchReason, pause: Duration, stop: &CancellationToken) {
@@ -303,7 +356,7 @@ impl Reader {
                 filtered: dropped.len(),
                 bytes: batch.bytes - before,
             });
-            let dropped: Vec<&QueueMessage> = dropped.iter().collect();
+            let dropped = Vec::from_iter(dropped.into_iter().map(|one| one.receipt_handle));
             self.delete(&found, &dropped).await;
             let count = batch.messages.len();
             if count == 0 {
@@ -323,18 +376,20 @@ impl Reader {
         Ok((found, received))
     }
 
-    /// Runs the function with a batch, split into as many events as needed.
+    /// Runs the function with a batch, split into as many events as needed. Returns the receipt handles
+    /// of the last event's processed messages, which the caller must delete.
     async fn handle(
         &self,
         found: &ResolvedReceiver,
         received: ReceivedBatch,
         mut run_slot: RunSlot,
-    ) {
+    ) -> Vec<String> {
         let ReceivedBatch { batch, since, .. } = received;
         let (records, messages): (Vec<String>, Vec<QueueMessage>) =
             self.without_loops(found, batch).into_iter().unzip();
         if messages.is_empty() {
-            return run_slot.finish(AttemptOutcome::RecursiveLoop);
+            run_slot.finish(AttemptOutcome::RecursiveLoop);
+            return Vec::new();
         }
         let events = events(&records);
         // Free the records now, because the events contain copies of them and the invocations may
@@ -342,9 +397,11 @@ impl Reader {
         drop(records);
         let hold = VisibilityHold::new(self, found, since);
         let mut begin = 0;
-        let mut last = None;
+        let (mut last, mut processed) = (None, Vec::new());
         for (end, event) in events {
             if let Some((_, is_done)) = last {
+                self.delete_processed(found, &mem::take(&mut processed))
+                    .await;
                 let left = hold.visibility().await.left;
                 if !self.rules.should_continue(is_done, left) {
                     break;
@@ -354,7 +411,8 @@ impl Reader {
             let attempt = Box::pin(self.invoke(found, of_event, event, &hold, &mut run_slot));
             last = Some(match hold.during(&messages[begin..], attempt).await {
                 Some((end @ AttemptOutcome::Succeeded, outcomes)) => {
-                    (end, self.settle(found, of_event, &outcomes).await)
+                    processed = processed_handles(of_event, &outcomes);
+                    (end, processed.len() == of_event.len())
                 }
                 Some((end, _)) => (end, false),
                 None => (AttemptOutcome::NoCapacity, false),
@@ -364,6 +422,7 @@ impl Reader {
         if let Some((end, _)) = last {
             run_slot.finish(end);
         }
+        processed
     }
 
     /// Returns the messages of a batch that do not continue a recursive invocation loop. The other
@@ -495,27 +554,20 @@ impl Reader {
         })
     }
 
-    /// Deletes the processed messages from the queue. Returns whether all messages were processed.
-    async fn settle(
-        &self,
-        found: &ResolvedReceiver,
-        messages: &[QueueMessage],
-        outcomes: &RecordOutcomes,
-    ) -> bool {
-        let done = messages.iter().enumerate();
-        let done = done.filter(|(index, _)| outcomes.is_processed(*index));
-        let done: Vec<&QueueMessage> = done.map(|(_, message)| message).collect();
-        let deleted = self.delete(found, &done).await;
-        self.count(Activity::Deleted(deleted));
-        done.len() == messages.len()
+    /// Deletes messages that the function has processed, and counts them.
+    async fn delete_processed(&self, found: &ResolvedReceiver, handles: &[String]) {
+        if !handles.is_empty() {
+            let deleted = self.delete(found, handles).await;
+            self.count(Activity::Deleted(deleted));
+        }
     }
 
     /// Deletes messages, and returns their number. It is zero if any deletion failed.
-    async fn delete(&self, found: &ResolvedReceiver, messages: &[&QueueMessage]) -> usize {
-        if messages.is_empty() {
+    async fn delete(&self, found: &ResolvedReceiver, handles: &[String]) -> usize {
+        if handles.is_empty() {
             return 0;
         }
-        let handles: Vec<&str> = messages.iter().map(|m| m.receipt_handle.as_str()).collect();
+        let handles: Vec<&str> = handles.iter().map(String::as_str).collect();
         let request = self.receiver.settling_sender(&self.events, found.role());
         let deleted = self
             .events
@@ -526,8 +578,17 @@ impl Reader {
             self.receiver.monitor.failure(&self.events, what, &error);
             return 0;
         }
-        messages.len()
+        handles.len()
     }
+}
+
+/// Returns the receipt handles of the messages that the function has processed.
+fn processed_handles(messages: &[QueueMessage], outcomes: &RecordOutcomes) -> Vec<String> {
+    let all = messages.iter().enumerate();
+    let processed = all.filter(|(index, _)| outcomes.is_processed(*index));
+    processed
+        .map(|(_, one)| one.receipt_handle.clone())
+        .collect()
 }
 
 /// Waits for a run slot before receiving a new batch. Batches that were already received and

@@ -1,6 +1,8 @@
 //! The client of the message log, which the controllers store (`controller/src/messages`).
 
-use std::sync::Arc;
+mod batches;
+
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -17,12 +19,17 @@ use hearth_node::grpc::ClusterChannel as Channel;
 use hearth_proto::internal::v1 as pb;
 use hearth_proto::status::from_status;
 use pb::message_log_client::MessageLogClient;
+use pb::message_operation::Operation;
+use pb::message_operation_result::Result as OperationResult;
 use serde::Serialize;
 use tonic::{Code, Response, Status};
 use tracing::info;
 
+use self::batches::Backlogs;
+pub(crate) use self::batches::MessageBatchers;
 use crate::channel::MESSAGE_MAX_BYTES;
-use crate::controllers::ControllerClient;
+use crate::controllers::{ControllerClient, ControllerPeer};
+use crate::leaders::LeaderHint;
 
 /// The time limit for one attempt at one controller: longer than an election.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,6 +37,12 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 /// The time after which a message of a suspended account is due again.
 const SUSPENDED_DELAY_MS: u64 = 15_000;
+/// The size up to which messages of one sender are appended together. It leaves room for their
+/// metadata in an entry of the log.
+const APPEND_BYTES: usize = 512 * 1024;
+/// The shortest lease that joins a batch. A lease that ends at once would let the next one in its
+/// batch take the same message.
+const BATCHED_LEASE_MIN: Duration = Duration::from_secs(1);
 
 /// A client of the message log that the controllers store. All operations except `lease` retry
 /// until their deadline before they return `Unavailable`, so a caller can retry without a pause of
@@ -42,6 +55,9 @@ pub struct MessageLog {
     timeout: Duration,
     /// The records of accounts, which tell whose messages must wait.
     mirror: Arc<Mirror>,
+    /// One for each group, once their number is known.
+    leaders: Arc<OnceLock<Vec<LeaderHint>>>,
+    backlogs: Arc<Backlogs>,
 }
 
 impl MessageLog {
@@ -51,6 +67,8 @@ impl MessageLog {
             holder,
             timeout,
             mirror: Arc::default(),
+            leaders: Arc::default(),
+            backlogs: Arc::default(),
         }
     }
 
@@ -112,32 +130,124 @@ impl MessageLog {
         self.call_with_failover(purge).await.map(drop)
     }
 
+    /// Returns the leader of each group. The first call asks for their number.
+    async fn leaders(&self) -> Result<&[LeaderHint]> {
+        if let Some(leaders) = self.leaders.get() {
+            return Ok(leaders);
+        }
+        let groups = async |mut client: MessageLogClient<Channel>| {
+            client.groups(pb::MessageGroupsRequest {}).await
+        };
+        let count = Box::pin(self.call_with_failover(groups)).await?.groups;
+        let unknown = || (0..count).map(|_| LeaderHint::default()).collect();
+        Ok(self.leaders.get_or_init(unknown))
+    }
+
+    /// Stores one message.
     async fn keep(
         &self,
         message: OutgoingMessage,
-        queue_options: Option<pb::QueueOptions>,
+        options: Option<MessageOptions>,
         is_optional: bool,
-    ) -> Result<pb::AppendMessageReply> {
-        let (account, bytes) = (&message.target.account, message.payload.len());
-        let permit = self.controllers.writes.admit(account, bytes).await;
-        let request = pb::AppendMessageRequest {
-            id: message.id,
-            target: Some(target(&message.target)),
-            details: json(&message.details)?,
-            payload: message.payload,
-            delay_ms: millis(message.delay),
-            queue_options,
-            is_optional,
-        };
-        let append =
-            async |mut client: MessageLogClient<Channel>| client.append(request.clone()).await;
-        let reply = self.call_with_failover(append).await?;
-        permit.succeed();
-        Ok(reply)
+    ) -> Result<SendReceipt> {
+        let target = message.target.clone();
+        let request = append_request(message, options, is_optional)?;
+        let mut results = self.keep_in_order(&target, vec![request]).await?;
+        results.pop().unwrap_or_else(|| Err(unexpected_result()))
     }
 
-    /// Tries each controller in turn until one can respond. All of these requests are safe to
-    /// repeat.
+    /// Stores messages of one target in their order, and returns the result for each.
+    async fn keep_in_order(
+        &self,
+        target: &Target,
+        messages: Vec<pb::AppendMessageRequest>,
+    ) -> Result<Vec<Result<SendReceipt>>> {
+        let bytes = messages.iter().map(|one| one.payload.len()).sum();
+        let permit = self.controllers.writes.admit(&target.account, bytes).await;
+        let group = target.group(self.groups().await?);
+        let operation = Operation::Append(pb::AppendMessages { messages });
+
+        let results = match self.execute_in_batch(group, &operation).await? {
+            Some(OperationResult::Appended(all)) => all.results.into_iter().map(stored).collect(),
+            Some(_) => return Err(unexpected_result()),
+            None => Box::pin(self.append_singly(&operation)).await,
+        };
+        if results.iter().all(Result::is_ok) {
+            permit.succeed();
+        }
+        Ok(results)
+    }
+
+    /// Sends each message of an operation in a call of its own.
+    async fn append_singly(&self, operation: &Operation) -> Vec<Result<SendReceipt>> {
+        let Operation::Append(all) = operation else {
+            return Vec::new();
+        };
+        let mut results: Vec<Result<SendReceipt>> = Vec::new();
+        for request in &all.messages {
+            let append =
+                async |mut client: MessageLogClient<Channel>| client.append(request.clone()).await;
+            let result = match results.last() {
+                // Do not wait for the whole timeout once for each message.
+                Some(Err(error)) if error.code == ErrorCode::Unavailable => Err(error.clone()),
+                _ => self.call_with_failover(append).await.map(receipt),
+            };
+            results.push(result);
+        }
+        results
+    }
+
+    /// Leases messages in a call of its own, which may wait for them. It tries each controller once.
+    async fn lease_singly(
+        &self,
+        hint: Option<&LeaderHint>,
+        request: &pb::LeaseMessagesRequest,
+    ) -> Result<Vec<pb::LeasedMessage>> {
+        let limit = Duration::from_millis(request.wait_ms.into()) + ATTEMPT_TIMEOUT;
+        let mut last = Error::new(ErrorCode::Unavailable, "no controller responded");
+        for controller in self.controllers.leader_first(hint) {
+            let pending = async {
+                let response = client(controller.channel()).lease(request.clone()).await;
+                response.map(Response::into_inner)
+            };
+            let came = collect_within(pending, limit).await;
+            self.controllers.record_attempt(&controller, &came);
+            match came {
+                Ok(messages) => return Ok(messages),
+                Err(status) => last = rejection_error(&status),
+            }
+        }
+        Err(last)
+    }
+
+    /// Leases messages of one target. That joins a batch if it probably need not wait.
+    async fn lease_from_target(
+        &self,
+        from: Target,
+        mut request: pb::LeaseMessagesRequest,
+    ) -> Result<Vec<QueueLease>> {
+        let leaders = self.leaders.get().map_or(&[][..], Vec::as_slice);
+        request.group = from.group(u32::try_from(leaders.len()).unwrap_or(u32::MAX));
+        request.only = Some(target(&from));
+        let (hint, may_wait) = (leaders.get(request.group as usize), request.wait_ms > 0);
+
+        let mut messages = None;
+        if let Some(hint) = hint
+            && request.lease_ms >= millis(BATCHED_LEASE_MIN)
+            && (!may_wait || self.backlogs.contains(&from))
+        {
+            messages = self.lease_in_batch(hint, &request).await;
+        }
+        let messages = match messages.filter(|all| !(may_wait && all.is_empty())) {
+            Some(messages) => messages,
+            None => Box::pin(self.lease_singly(hint, &request)).await?,
+        };
+        let all: Vec<_> = messages.into_iter().map(leased).collect::<Result<_>>()?;
+        self.backlogs.record(from, request.count, &all);
+        Ok(all)
+    }
+
+    /// Sends a call of its own to each controller in turn, until one can respond.
     async fn call_with_failover<T, F>(
         &self,
         call: impl Fn(MessageLogClient<Channel>) -> F,
@@ -145,16 +255,32 @@ impl MessageLog {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        let attempt = |controller: Arc<ControllerPeer>| {
+            let response =
+                tokio::time::timeout(ATTEMPT_TIMEOUT, call(client(controller.channel())));
+            // Harmless: The timeout is handled as a status.
+            async { Ok(response.await.map_err(|_| late())??.into_inner()) }
+        };
+        self.with_failover(None, attempt).await
+    }
+
+    /// Makes an attempt, which has a deadline, at each controller in turn until one can respond. All
+    /// of these requests are safe to repeat.
+    async fn with_failover<T, F>(
+        &self,
+        hint: Option<&LeaderHint>,
+        attempt: impl Fn(Arc<ControllerPeer>) -> F,
+    ) -> Result<T>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
         let pending = async {
             loop {
-                for controller in self.controllers.in_order() {
-                    let request = call(client(controller.channel()));
-                    let response = tokio::time::timeout(ATTEMPT_TIMEOUT, request).await;
-                    // Harmless: The timeout is handled as a status.
-                    let response = response.unwrap_or_else(|_| Err(late()));
+                for controller in self.controllers.leader_first(hint) {
+                    let response = attempt(Arc::clone(&controller)).await;
                     self.controllers.record_attempt(&controller, &response);
                     match response {
-                        Ok(reply) => return Ok(reply.into_inner()),
+                        Ok(reply) => return Ok(reply),
                         Err(status) if !is_retryable(&status) => {
                             return Err(rejection_error(&status));
                         }
@@ -177,12 +303,7 @@ impl MessageLog {
 #[async_trait]
 impl Messages for MessageLog {
     async fn groups(&self) -> Result<u32> {
-        let groups = async |mut client: MessageLogClient<Channel>| {
-            client.groups(pb::MessageGroupsRequest {}).await
-        };
-        self.call_with_failover(groups)
-            .await
-            .map(|reply| reply.groups)
+        Ok(u32::try_from(self.leaders().await?.len()).unwrap_or(u32::MAX))
     }
 
     async fn append(&self, message: OutgoingMessage) -> Result<()> {
@@ -194,16 +315,36 @@ impl Messages for MessageLog {
     }
 
     async fn send(&self, message: OutgoingMessage, options: MessageOptions) -> Result<SendReceipt> {
-        let options = pb::QueueOptions {
-            retention_ms: u64::try_from(options.keep.as_millis()).unwrap_or(u64::MAX),
-            group: options.group,
-            deduplication_id: options.unique,
-        };
-        let stored = self.keep(message, Some(options), false).await?;
-        Ok(SendReceipt {
-            id: stored.id,
-            number: stored.number,
-        })
+        self.keep(message, Some(options), false).await
+    }
+
+    async fn send_all(
+        &self,
+        messages: Vec<(OutgoingMessage, MessageOptions)>,
+    ) -> Vec<Result<SendReceipt>> {
+        let size = |one: &OutgoingMessage| one.payload.len() + one.details.len();
+        let mut results = Vec::with_capacity(messages.len());
+        let mut messages = messages.into_iter().peekable();
+        while let Some((first, options)) = messages.next() {
+            let (target, mut bytes) = (first.target.clone(), size(&first));
+            let mut requests = vec![append_request(first, Some(options), false)];
+            while let Some((next, options)) = messages.next_if(|(next, _)| {
+                bytes += size(next);
+                bytes <= APPEND_BYTES && next.target == target
+            }) {
+                requests.push(append_request(next, Some(options), false));
+            }
+
+            let end = results.len() + requests.len();
+            let stored = async {
+                let requests = requests.into_iter().collect::<Result<_>>()?;
+                self.keep_in_order(&target, requests).await
+            };
+            let error = stored.await.map(|all| results.extend(all)).err();
+            let missing = || Err(error.clone().unwrap_or_else(unexpected_result));
+            results.resize_with(end, missing);
+        }
+        results
     }
 
     async fn count(&self, of: &Target) -> Result<QueueCounts> {
@@ -231,41 +372,24 @@ impl Messages for MessageLog {
     }
 
     async fn lease(&self, expected: LeaseRequest) -> Result<Vec<QueueLease>> {
-        let (wait, lease) = (expected.wait, expected.lease);
         let mut request = pb::LeaseMessagesRequest {
             holder: self.holder.0,
             count: expected.count,
             lease_ms: millis(expected.lease),
-            wait_ms: millis(wait),
+            wait_ms: millis(expected.wait),
             ..pb::LeaseMessagesRequest::default()
         };
         match expected.from {
+            LeaseSource::Target(one) => self.lease_from_target(one, request).await,
             LeaseSource::Group { number, kind, skip } => {
                 (request.group, request.kind) = (number, kind);
                 request.skip = skip.iter().map(target).collect();
-            }
-            LeaseSource::Target(one) => request.only = Some(target(&one)),
-        }
-        let mut last = Error::new(ErrorCode::Unavailable, "no controller responded");
-        for controller in self.controllers.in_order() {
-            let pending = async {
-                let response = client(controller.channel()).lease(request.clone()).await;
-                response.map(Response::into_inner)
-            };
-            let came = collect_within(pending, wait + ATTEMPT_TIMEOUT).await;
-            self.controllers.record_attempt(&controller, &came);
-            match came {
-                Ok(messages) => {
-                    let all = messages.into_iter().map(leased).collect::<Result<_>>()?;
-                    return Ok(match request.only {
-                        Some(_) => all,
-                        None => self.postpone_suspended(all, lease).await,
-                    });
-                }
-                Err(status) => last = rejection_error(&status),
+                let hint = self.leaders.get().and_then(|all| all.get(number as usize));
+                let messages = self.lease_singly(hint, &request).await?;
+                let all = messages.into_iter().map(leased).collect::<Result<_>>()?;
+                Ok(self.postpone_suspended(all, expected.lease).await)
             }
         }
-        Err(last)
     }
 
     async fn change(&self, group: u32, changes: &[MessageChange]) -> Result<Vec<bool>> {
@@ -273,12 +397,51 @@ impl Messages for MessageLog {
             group,
             changes: changes.iter().map(json).collect::<Result<_>>()?,
         };
+        let operation = Operation::Change(request.clone());
         let change =
             async |mut client: MessageLogClient<Channel>| client.change(request.clone()).await;
-        self.call_with_failover(change)
-            .await
-            .map(|reply| reply.applied)
+        let reply = match self.execute_in_batch(group, &operation).await? {
+            Some(OperationResult::Changed(reply)) => reply,
+            Some(_) => return Err(unexpected_result()),
+            None => Box::pin(self.call_with_failover(change)).await?,
+        };
+        Ok(reply.applied)
     }
+}
+
+fn append_request(
+    message: OutgoingMessage,
+    options: Option<MessageOptions>,
+    is_optional: bool,
+) -> Result<pb::AppendMessageRequest> {
+    let queue_options = options.map(|options| pb::QueueOptions {
+        retention_ms: u64::try_from(options.keep.as_millis()).unwrap_or(u64::MAX),
+        group: options.group,
+        deduplication_id: options.unique,
+    });
+    Ok(pb::AppendMessageRequest {
+        id: message.id,
+        target: Some(target(&message.target)),
+        details: json(&message.details)?,
+        payload: message.payload,
+        delay_ms: millis(message.delay),
+        queue_options,
+        is_optional,
+    })
+}
+
+fn receipt(pb::AppendMessageReply { id, number }: pb::AppendMessageReply) -> SendReceipt {
+    SendReceipt { id, number }
+}
+
+fn stored(result: pb::AppendResult) -> Result<SendReceipt> {
+    let rejection = || rejection_error(&Status::new(result.code.into(), result.message));
+    result.stored.map(receipt).ok_or_else(rejection)
+}
+
+fn unexpected_result() -> Error {
+    let text = "the message log's result does not match the operation";
+    Error::new(ErrorCode::Internal, text)
 }
 
 fn client(channel: Channel) -> MessageLogClient<Channel> {

@@ -2,6 +2,9 @@
 //! use.
 
 #[cfg(test)]
+mod queues;
+
+#[cfg(test)]
 mod event_log {
     use std::collections::{BTreeMap, BTreeSet};
     use std::sync::Arc;
@@ -9,6 +12,7 @@ mod event_log {
     use std::sync::atomic::Ordering::SeqCst;
     use std::time::Duration;
 
+    use hearth_controller::raft::storage::{MachineStorage, Storage};
     use hearth_core::error::{ErrorCode, Result};
     use hearth_core::events::{EventDetails, FunctionKey};
     use hearth_core::ids::{NodeId, UnixMs};
@@ -24,7 +28,7 @@ mod event_log {
 
     /// The timeout for each step that a test expects to happen. It is generous, so that only a failing
     /// test reaches it.
-    const WAIT: Duration = Duration::from_secs(30);
+    pub(crate) const WAIT: Duration = Duration::from_secs(30);
     /// How long a test waits to confirm that the log does not hand out an event.
     const MOMENT: Duration = Duration::from_millis(300);
     const LONG: Duration = Duration::from_secs(60);
@@ -33,8 +37,8 @@ mod event_log {
 
     /// A test's handle to a message log that has a single group.
     #[derive(Clone, Debug)]
-    struct TestLog {
-        log: MessageLog,
+    pub(crate) struct TestLog {
+        pub(crate) log: MessageLog,
         group: Arc<dyn EventGroup>,
     }
 
@@ -62,16 +66,27 @@ mod event_log {
     }
 
     /// Two gateways' handles to the same message log.
-    struct GatewayLogs {
-        one: TestLog,
-        other: TestLog,
+    pub(crate) struct GatewayLogs {
+        pub(crate) one: TestLog,
+        pub(crate) other: TestLog,
     }
 
     /// A timeout that is long enough for two leader elections on a busy host.
     const TIMEOUT: Duration = Duration::from_secs(20);
     const CLUSTER: &str = "test";
 
-    async fn with_controller<F: Future<Output = ()>>(case: impl FnOnce(GatewayLogs) -> F) {
+    pub(crate) async fn with_controller<F: Future<Output = ()>>(
+        case: impl FnOnce(GatewayLogs) -> F,
+    ) {
+        with_controller_on(Arc::new(MachineStorage), &["127.0.0.1"], case).await;
+    }
+
+    /// Runs a case with one controller, which the gateways know under each of the names in `hosts`.
+    pub(crate) async fn with_controller_on<F: Future<Output = ()>>(
+        storage: Arc<dyn Storage>,
+        hosts: &[&str],
+        case: impl FnOnce(GatewayLogs) -> F,
+    ) {
         let dir = tempfile::tempdir().unwrap();
         let name = "controller-1:1".to_owned();
         let mut options = hearth_controller::Options {
@@ -85,14 +100,15 @@ mod event_log {
         };
         options.messages.groups = 1;
         let node_env = NodeEnv::system();
-        let controller = hearth_controller::start(options, node_env.clone());
+        let controller = hearth_controller::start_on(options, node_env.clone(), storage);
         let controller = controller.await.unwrap();
         let log = async |gateway| {
             let dialer = Dialer::new(
                 Arc::clone(&node_env.net),
                 ClusterIdentity::known(CLUSTER).unwrap(),
             );
-            let addrs = [controller.addr.to_string()];
+            let port = controller.addr.port();
+            let addrs = Vec::from_iter(hosts.iter().map(|host| format!("{host}:{port}")));
             let controllers = ControllerClient::new(&addrs, &dialer, &node_env, TIMEOUT).unwrap();
             let log = MessageLog::new(Arc::new(controllers), NodeId(gateway), TIMEOUT);
             let group = log::groups(&log).await.unwrap().remove(0);
