@@ -39,7 +39,6 @@ mod up;
 mod usage;
 
 use std::io::{self, Write};
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -52,6 +51,10 @@ use crate::cli::{Cli, Command};
 /// and the deepest valid expression of DynamoDB needs up to half of this. Only used pages take memory.
 const STACK_BYTES: usize = 8 << 20;
 
+/// Its settings are in `.cargo/config.toml`. Libraries in C still use glibc's allocator.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 fn main() -> ExitCode {
     let command = match Cli::parse().command {
         // These two commands run before any thread is started, because they enter Linux namespaces,
@@ -62,12 +65,6 @@ fn main() -> ExitCode {
         Command::ExecLinger { files } => return exec::linger(&files),
         command => command,
     };
-    if matches!(command, Command::Controller(_))
-        && let Err(error) = configure_malloc()
-    {
-        return fail(&anyhow::Error::new(error).context("restarting with malloc's settings"));
-    }
-    keep_freed_memory();
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     let runtime = match builder.enable_all().thread_stack_size(STACK_BYTES).build() {
         Ok(runtime) => runtime,
@@ -80,34 +77,6 @@ fn main() -> ExitCode {
     // Flush the log again, because tasks may have logged after the node stopped.
     hearth_node::telemetry::flush_log();
     outcome.unwrap_or_else(|error| fail(&error))
-}
-
-/// Restarts a controller with settings that make glibc return freed memory (mallopt(3)), which it
-/// reads only at the start of a process. The operator's own values stay.
-fn configure_malloc() -> io::Result<()> {
-    let mut variables = vec![
-        // The default is eight for each core, and many threads leave freed memory in all of them.
-        ("MALLOC_ARENA_MAX", "4"),
-        // Snapshots and sled's buffers would leave holes between long-lived entries. Fixed
-        // thresholds also turn `keep_freed_memory` off.
-        ("MALLOC_MMAP_THRESHOLD_", "262144"),
-        ("MALLOC_TRIM_THRESHOLD_", "1048576"),
-    ];
-    variables.retain(|(name, _)| std::env::var_os(name).is_none());
-    if variables.is_empty() {
-        return Ok(());
-    }
-    let mut args = std::env::args_os();
-    let mut command = std::process::Command::new(std::env::current_exe()?);
-    command.arg0(args.next().unwrap_or_default()).args(args);
-    Err(command.envs(variables).exec())
-}
-
-/// Lets glibc keep up to 32 MiB of freed memory in each arena, so that the next large payload needs
-/// no new pages. glibc keeps twice the size of the largest block that was freed (mallopt(3),
-/// `M_MMAP_THRESHOLD`). This saves a fifth of the CPU time for 6 MB payloads.
-fn keep_freed_memory() {
-    drop(std::hint::black_box(Vec::<u8>::with_capacity(16 << 20)));
 }
 
 async fn run(command: Command) -> anyhow::Result<ExitCode> {

@@ -8,8 +8,10 @@ MB = 1 << 20
 
 
 def start_measurable(cluster):
-    """Starts a cluster whose allocator returns freed memory (mallopt(3)), so that new allocations raise its peak."""
+    """Starts a cluster whose allocator returns freed memory at once, so that new allocations raise its peak."""
     settings = {"MALLOC_MMAP_THRESHOLD_": "65536", "MALLOC_TRIM_THRESHOLD_": "65536", "MALLOC_ARENA_MAX": "1"}
+    # Rust's code uses jemalloc, and libraries in C use glibc.
+    settings["_RJEM_MALLOC_CONF"] = "narenas:1,dirty_decay_ms:0"
     with unittest.mock.patch.dict(os.environ, settings):
         return cluster.start()
 

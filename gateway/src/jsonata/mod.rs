@@ -126,6 +126,11 @@ impl Process {
             .arg0("hearth")
             .arg(JSONATA_COMMAND)
             .env_clear()
+            // Memory that the allocator keeps for later would count against the expression's limit.
+            .env(
+                "_RJEM_MALLOC_CONF",
+                "narenas:1,retain:false,dirty_decay_ms:0",
+            )
             .stdin(OwnedFd::from(theirs.try_clone()?))
             .stdout(OwnedFd::from(theirs))
             .stderr(Stdio::null())
