@@ -118,6 +118,7 @@ def closed(server, requests, connections, seconds, settle=0):
     time.sleep(settle)
     answers = max(seen["answers"], 1)
     return {
+        "count": answers,
         "rate": seen["answers"] / seen["us"] * 1e6,
         "p50": seen["p50"],
         "p99": seen["p99"],

@@ -3,12 +3,7 @@ this."""
 
 import argparse
 import contextlib
-import datetime
-import os
 import pathlib
-import platform
-import re
-import subprocess
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
@@ -43,21 +38,8 @@ def arguments():
     return parser.parse_args()
 
 
-def machine():
-    cpu = re.search(r"model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text())
-    memory_gb = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
-    commit = subprocess.run(
-        ["git", "describe", "--always", "--dirty"], cwd=ROOT, capture_output=True, text=True
-    ).stdout.strip()
-    return (
-        f"The run was on {datetime.date.today()}, at commit {commit}. The machine had {os.cpu_count()} cores "
-        f"({cpu[1] if cpu else platform.machine()}), {memory_gb:.0f} GB and Linux {platform.release()}.\n"
-        f"Its load average before the run was {os.getloadavg()[0]:.2f}. Each number is the median of {measure.ROUNDS} rounds."
-    )
-
-
 def main(options):
-    run = machine()
+    run = report.machine(measure.ROUNDS)
     executables = {
         **dict([options.base.split("=", 1)] if options.base else []),
         "Hearth": HEARTH,
@@ -101,8 +83,7 @@ def main(options):
         return
     page = ROOT / "docs/internals/benchmarks.md"
     parts["chart"] = "![Answers a second, and latencies by percentile](benchmarks.svg)"
-    written = lambda marked: f"<!-- {marked[1]} -->\n{parts[marked[1]]}\n<!-- end -->"
-    page.write_text(re.sub(r"<!-- (\w+) -->\n.*?<!-- end -->", written, page.read_text(), flags=re.DOTALL))
+    report.write_parts(page, parts)
     report.chart(shown, found["warm"], open_loops, page.with_suffix(".svg"))
     print(f"written: {page}")
 

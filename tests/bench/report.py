@@ -1,8 +1,40 @@
 """The results as tables of Markdown, and as charts."""
 
+import datetime
+import os
+import pathlib
+import platform
+import re
 import statistics
+import subprocess
 
 from measure import CONNECTIONS, FUNCTIONS, OPEN, medians
+from support.harness import ROOT
+
+ROLES = ("gateway", "leader", "follower", "worker")
+
+
+def machine(rounds):
+    cpu = re.search(r"model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text())
+    memory_gb = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+    commit = subprocess.run(
+        ["git", "describe", "--always", "--dirty"], cwd=ROOT, capture_output=True, text=True
+    ).stdout.strip()
+    return (
+        f"The run was on {datetime.date.today()}, at commit {commit}. The machine had {os.cpu_count()} cores "
+        f"({cpu[1] if cpu else platform.machine()}), {memory_gb:.0f} GB and Linux {platform.release()}.\n"
+        f"Its load average before the run was {os.getloadavg()[0]:.2f}. Each number is the median of {rounds} rounds."
+    )
+
+
+def write_parts(page, parts):
+    """Replaces the text between `<!-- name -->` and `<!-- end -->` for each name in `parts`."""
+    text = page.read_text()
+    for name, part in parts.items():
+        before, _, rest = text.partition(f"<!-- {name} -->\n")
+        assert rest, f"{page} has no part {name}"
+        text = f"{before}<!-- {name} -->\n{part}\n{rest[rest.index('<!-- end -->') :]}"
+    page.write_text(text)
 
 
 def table(head, rows):
@@ -133,12 +165,60 @@ def opened(all, found):
     )
 
 
-def chart(all, warm, open_loops, file):
+def comparisons(found, label):
+    """The table of `services.py`. `found` has each comparison with the rounds of its cases, and `label` is Hearth's."""
+
+    def verdict(comparison, rounds):
+        if not comparison.reference:
+            return ""
+        ratio, goal = ratios(rounds[label], rounds[comparison.reference], comparison.figure)[1], comparison.goal
+        is_rate = comparison.figure == "rate"
+        text = f"{ratio:.2f} times the {'rate' if is_rate else 'CPU time'} of {comparison.reference} (goal: {goal})"
+        return text if (ratio >= goal if is_rate else ratio <= goal) else f"**{text}**"
+
+    rows = []
+    for comparison, rounds in found:
+        for case, one in ((case, medians(all)) for case, all in rounds.items()):
+            latencies = [f"{one[name] / 1e3:.2f}" if name in one else "" for name in ("p50", "p99")]
+            first, last = (comparison.title, verdict(comparison, rounds)) if case == label else ("", "")
+            rows.append([first, case, f"{one['rate']:,.0f}", *latencies, f"{one['cpu']:,.0f}", last])
+    return table(["load", "server", "a second", "p50, ms", "p99, ms", "CPU, µs", "Hearth has"], rows)
+
+
+def roles(found, label):
+    """The table of each role's CPU time, for the comparisons in which each node was a process."""
+    results = [(comparison.title, medians(rounds[label])) for comparison, rounds in found]
+    rows = [[title, *(f"{one[role]:,.0f}" for role in ROLES)] for title, one in results if ROLES[0] in one]
+    return table(["load", *(f"{role}, µs" for role in ROLES)], rows)
+
+
+def new_figure(size):
     import matplotlib
     from matplotlib.figure import Figure
 
     matplotlib.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "hearth", "font.size": 8})
-    figure = Figure((12, 4.2), layout="constrained")
+    return Figure(size, layout="constrained")
+
+
+def comparison_chart(found, label, file, columns=3):
+    """Draws the rates of each comparison that has another server."""
+    found = [(comparison, rounds) for comparison, rounds in found if comparison.reference]
+    rows = -(-len(found) // columns)
+    figure = new_figure((12, 1.15 * rows + 0.3))
+    for number, (comparison, rounds) in enumerate(found, 1):
+        axes, rates = figure.add_subplot(rows, columns, number), [medians(all)["rate"] for all in rounds.values()]
+        bars = axes.barh(list(rounds), rates, color=["#d9480f" if case == label else "#adb5bd" for case in rounds])
+        axes.bar_label(bars, fmt="{:,.0f}", padding=3)
+        axes.set(xlim=(0, max(rates) * 1.2), xticks=[])
+        axes.set_title(comparison.title, loc="left", fontsize=8)
+        axes.invert_yaxis()
+        axes.spines[["top", "right", "bottom"]].set_visible(False)
+    figure.suptitle("Requests or messages a second, on one machine (longer is better)")
+    figure.savefig(file, metadata={"Date": None})
+
+
+def chart(all, warm, open_loops, file):
+    figure = new_figure((12, 4.2))
     rates, *latencies = figure.subplots(1, 1 + len(OPEN))
     for server in all:
         answers = [warm[server, count]["rate"] * (1 - warm[server, count]["refused"]) for count in CONNECTIONS]
