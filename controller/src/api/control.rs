@@ -11,9 +11,9 @@ use hearth_core::ids::{AccountId, NodeId};
 use hearth_core::limits::BATCH_REQUESTS_MAX;
 use hearth_core::name::FunctionName;
 use hearth_core::store::DocumentQuery;
-use hearth_node::grpc;
 use hearth_node::net::{Caller, Peer};
 use hearth_node::tls::NodeRole;
+use hearth_node::{grpc, telemetry};
 use hearth_proto::internal::v1 as pb;
 use hearth_proto::{convert, status};
 use pb::cluster_admin_client::ClusterAdminClient;
@@ -22,6 +22,7 @@ use pb::control_server::Control;
 use prost::Message as _;
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
+use tracing::{Instrument as _, debug_span};
 
 use super::forward::{ControllerChannels, forwarded};
 use super::operations::Operations;
@@ -38,6 +39,8 @@ const ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The size of a batch's responses from which further reads are left to calls of their own.
 const BATCH_RESPONSE_BYTES: usize = 1 << 20;
+/// The method in the span of a batch's write, which continues the trace of its own request.
+const BATCH_METHOD: &str = "/hearth.internal.v1.Control/ExecuteBatch";
 /// The most unbacked reservations in a response, which then has about 2 MB.
 const UNBACKED_MAX: usize = 10_000;
 
@@ -94,9 +97,11 @@ impl Control for ControlService {
                 Ok(request @ ControlRequest::Transact { .. })
                     if (1..=TOKEN_MAX).contains(&call.token.len()) =>
                 {
+                    let span = debug_span!("rpc", method = BATCH_METHOD);
+                    telemetry::set_parent(&span, &call.traceparent);
                     writes.push(async move {
-                        let result = self.operations.execute(request, Some(call.token)).await;
-                        *response = convert::encode_response(&result);
+                        let write = self.operations.execute(request, Some(call.token));
+                        *response = convert::encode_response(&write.instrument(span).await);
                     });
                 }
                 // Harmless: the gateway then calls `Execute`, which also returns the error.

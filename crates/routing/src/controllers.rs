@@ -21,14 +21,14 @@ use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_core::error::{ErrorCode, Result};
 use hearth_core::ids::{AccountId, MonotonicMs};
 use hearth_core::store::DocumentQuery;
-use hearth_node::NodeEnv;
 use hearth_node::grpc::{ClusterChannel as Channel, with_deadline};
+use hearth_node::{NodeEnv, telemetry};
 use hearth_proto::convert::{decode_response, encode_request};
 use hearth_proto::internal::v1 as pb;
 use pb::catalog_client::CatalogClient;
 use pb::control_client::ControlClient;
 use tonic::{Code, Status};
-use tracing::{info, warn};
+use tracing::{Span, info, warn};
 
 use crate::batcher::{Batcher, TaskSet};
 use crate::channel::{Dialer, MESSAGE_MAX_BYTES};
@@ -426,7 +426,11 @@ impl ControllerClient {
                 BatchKind::Reads => &controller.reads,
                 BatchKind::Transactions => &controller.transactions,
             };
-            let response = batcher.submit(call.clone(), call.request.len()).await?;
+            let traced = pb::ControlCall {
+                traceparent: telemetry::traceparent(&Span::current()).unwrap_or_default(),
+                ..call.clone()
+            };
+            let response = batcher.submit(traced, call.request.len()).await?;
             self.record_leader(&self.leader, controller, &response.leader);
             if let Some(response) = response.result {
                 return Ok(response);

@@ -255,9 +255,14 @@ def test_a_control_call_is_one_trace_through_gateway_controller_and_raft(tmp_pat
             Environment={"Variables": {"TOKEN": "private-text"}},
         )
         assert ancestors(function, "lambda", "CreateFunction") in (direct, forwarded)
-        for attempt in range(20):
-            queue = cluster.client(service="sqs", retries=5).create_queue(QueueName=f"q{attempt}")
-            if (names := ancestors(queue, "sqs", "CreateQueue")) != direct:
+        # This write is part of a batch.
+        queue = cluster.client(service="sqs", retries=5).create_queue(QueueName="q")
+        assert ancestors(queue, "sqs", "CreateQueue") in (direct, forwarded)
+        for count in range(20):
+            limit = cluster.client(retries=5).put_function_concurrency(
+                FunctionName="f", ReservedConcurrentExecutions=count % 2
+            )
+            if (names := ancestors(limit, "lambda", "PutFunctionConcurrency")) != direct:
                 break
             # The gateway called the leader. After an election it may call a follower.
             leader = until(cluster.leader, "a leader")

@@ -32,4 +32,5 @@ def test_each_account_has_its_own_confined_process(tmp_path):
         inherited = filters(pathlib.Path(f"/proc/{cluster.process.pid}"))
         for process in processes(cluster):
             assert {filters(thread) for thread in (process / "task").iterdir()} == {inherited + 1}
-            assert not (process / "environ").read_bytes()
+            variables = (process / "environ").read_text().split("\0")[:-1]
+            assert [variable.partition("=")[0] for variable in variables] == ["_RJEM_MALLOC_CONF"]
