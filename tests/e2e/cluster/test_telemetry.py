@@ -76,12 +76,12 @@ def samples(text):
 
 
 def documented():
-    """Metrics that the documents name. What stands before `=` or `::` is a module."""
+    """Metrics that the documents name. Modules and tables of nftables have similar names."""
     root = pathlib.Path(__file__).parents[3]
     text = "".join(file.read_text() for file in [root / "README.md", *(root / "docs").glob("*/*.md")])
     # These counters have no samples before the first usage or snapshot, or without a storage node.
     absent = {"hearth_usage_total", "hearth_snapstart_events_total", "hearth_storage_requests_total"}
-    return set(re.findall(r"\bhearth_[a-z_]+\b(?!=|::)", text)) - absent
+    return set(re.findall(r"(?<!inet )\bhearth_[a-z_]+\b(?!=|::)", text)) - absent
 
 
 @pytest.mark.slow
