@@ -214,7 +214,7 @@ def comparison_chart(found, label, file, columns=3):
         axes.invert_yaxis()
         axes.spines[["top", "right", "bottom"]].set_visible(False)
     figure.suptitle("Requests or messages a second, on one machine (longer is better)")
-    figure.savefig(file, metadata={"Date": None})
+    figure.savefig(file, metadata={"Date": None}, bbox_inches="tight")
 
 
 def chart(all, warm, open_loops, file):
