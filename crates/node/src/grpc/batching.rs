@@ -8,7 +8,7 @@ use futures::{Stream, StreamExt as _};
 /// A stream adapter that batches messages when the node is busy. After the stream was empty, it
 /// holds back the first new message until all other ready tasks have run, so that their messages
 /// are sent in the same write. No timer is used, so an idle node sends at once. `make bench
-/// NAME=peers` measures the gain.
+/// NAME=peers CASE=compare` measures the gain.
 #[derive(Debug)]
 pub struct BatchingStream<S: Stream> {
     inner: S,
