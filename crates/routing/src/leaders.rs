@@ -25,6 +25,10 @@ impl<T> BatchResponse<T> {
         let (results, leader) = match reply {
             // A controller of an earlier release does not know the method.
             Err(status) if matches!(status.code(), Unimplemented | PermissionDenied) => {
+                tracing::warn!(
+                    error = %status,
+                    "a controller rejects batches, which is normal only during an upgrade; requests are sent one by one"
+                );
                 (Vec::from_iter((0..count).map(|_| None)), None)
             }
             reply => reply?,
