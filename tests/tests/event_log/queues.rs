@@ -123,6 +123,22 @@ async fn messages_too_large_for_one_batch_keep_their_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_details_of_messages_count_for_the_size_of_a_batch() {
+    with_controller(async |GatewayLogs { one, .. }| {
+        let messages = (0..10).map(|n| {
+            let (mut message, options) = message(&n.to_string(), 1);
+            message.details = JsonBody::from_value(&"x".repeat(200_000)).unwrap();
+            (message, options)
+        });
+        for result in one.log.send_all(messages.collect()).await {
+            result.unwrap();
+        }
+        assert_eq!(one.log.count(&queue()).await.unwrap().visible, 10);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_batch_releases_the_messages_of_a_consumer_that_has_left() {
     with_controller(async |GatewayLogs { one, other }| {
         send(&one.log, "only", 1).await.unwrap();
