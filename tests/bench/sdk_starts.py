@@ -22,6 +22,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
 import measure
 import servers
+from support.capacity_providers import shared
 from support.harness import ROLE, ROOT, active, until, zipped
 
 BUILT = ROOT / "target" / "sdk-starts"
@@ -83,6 +84,8 @@ class Row:
     snap_start: bool = False
     # This many functions start without a pause. The result is their mean.
     count: int = 1
+    # Whether the function shares its sandboxes, with the default number of slots.
+    is_shared: bool = False
 
     @functools.cached_property
     def files(self):
@@ -194,6 +197,7 @@ def deploy(client, row):
         MemorySize=row.memory_mib,
         Timeout=60,
         SnapStart={"ApplyOn": "PublishedVersions" if row.snap_start else "None"},
+        **(shared() if row.is_shared else {}),
     )
     active(client, name)
     if row.snap_start:

@@ -20,3 +20,18 @@ def provide(client, name, **members):
     return client.create_capacity_provider(
         CapacityProviderName=name, VpcConfig=VPC, PermissionsConfig=OPERATOR, **members
     )
+
+
+def shared(slots=None):
+    """The members that make a function share its sandboxes."""
+    config = on("default")
+    if slots:
+        config["LambdaManagedInstancesCapacityProviderConfig"]["PerExecutionEnvironmentMaxConcurrency"] = slots
+    return {"CapacityProviderConfig": config}
+
+
+def limit_to_one_sandbox(client, name):
+    client.publish_version(FunctionName=name, PublishTo="LATEST_PUBLISHED")
+    client.put_function_scaling_config(
+        FunctionName=name, Qualifier="$LATEST.PUBLISHED", FunctionScalingConfig={"MaxExecutionEnvironments": 1}
+    )

@@ -214,7 +214,8 @@ LAMBDA = [
         },
         skipped={
             "needs another runtime, an image or a registry": "ImageConfig PackageType Runtime SnapStart",
-            "needs a capacity provider, a network or a file system": "CapacityProviderConfig FileSystemConfigs VpcConfig",
+            "needs a network or a file system": "FileSystemConfigs VpcConfig",
+            "has a test of its own in test_sharing.py": "CapacityProviderConfig FunctionScalingConfig PublishToLatestPublished",
             "has a test of its own in test_stack_safety.py": "Layers",
             MISSING: "AcceleratorConfig RuntimeConfig",
         },
@@ -1446,6 +1447,28 @@ OTHERS = [
         ElasticsearchDestinationConfiguration HttpEndpointDestinationConfiguration IcebergDestinationConfiguration MSKSourceConfiguration
         RedshiftDestinationConfiguration SnowflakeDestinationConfiguration SplunkDestinationConfiguration""",
         },
+    ),
+    Case(
+        "Lambda::CapacityProvider",
+        {
+            "PermissionsConfig": {"CapacityProviderOperatorRoleArn": shared("Role1")},
+            "PropagateTags": {"Mode": "None"},
+            "VpcConfig": {"SubnetIds": ["subnet-1"], "SecurityGroupIds": ["sg-1"]},
+        },
+        lambda api, id, _: (
+            found := api("lambda").get_capacity_provider(CapacityProviderName=id)["CapacityProvider"],
+            api("lambda").list_tags(Resource=found["CapacityProviderArn"]),
+        ),
+        {
+            "CapacityProviderName": NAMES,
+            "InstanceRequirements": ({"Architectures": ["x86_64"]},),
+            "KmsKeyArn": both("Key"),
+            "PermissionsConfig": ({"CapacityProviderOperatorRoleArn": shared("Role2")},),
+            "PropagateTags": ({"Mode": "Explicit", "ExplicitTags": [{"Key": "gpu", "Value": "yes"}]},),
+            "Tags": TAGS,
+            "VpcConfig": ({"SubnetIds": ["subnet-2"], "SecurityGroupIds": ["sg-1"]},),
+        },
+        skipped={"is only stored": "CapacityProviderScalingConfig TelemetryConfig"},
     ),
     Case(
         "Lambda::CodeSigningConfig",

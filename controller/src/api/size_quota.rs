@@ -111,7 +111,9 @@ fn growth_of<'a>(command: &'a Command, documents: &Documents) -> Vec<StateGrowth
             account, change, ..
         } if matches!(
             **change,
-            VersionChange::Publish { .. } | VersionChange::CreateAlias { .. }
+            VersionChange::Publish { .. }
+                | VersionChange::PublishLatest { .. }
+                | VersionChange::CreateAlias { .. }
         ) =>
         {
             of_function(account)

@@ -30,21 +30,33 @@ pub(crate) struct Demand {
 
 impl Demand {
     /// Returns `None` if the function needs no reservation. Provisioned concurrency needs none,
-    /// because its sandboxes exist. The size is the largest of `$LATEST` and the aliases' versions.
+    /// because its sandboxes exist. The size is the largest of `$LATEST`, `$LATEST.PUBLISHED` and the
+    /// aliases' versions, and the number of slots the smallest.
     pub(crate) fn for_function(function: &Function) -> Option<Self> {
         let reserved = u64::from(function.reserved_concurrency?);
-        let sandboxes =
+        let invocations =
             u32::try_from(reserved.saturating_sub(function.provisioned_total())).ok()?;
         let latest = function.serving.as_ref().unwrap_or(&function.latest);
         let aliased = function.aliases.values().flat_map(|alias| {
             let weighted = alias.weights.keys().copied().map(Version::Number);
             weighted.chain([alias.version])
         });
-        let sizes =
-            aliased.filter_map(|version| Some(function.version(version)?.config.memory_mib));
+        let named = aliased.chain([Version::LATEST_PUBLISHED]);
+        let others = named.filter_map(|version| function.version(version));
+        let (memory_mib, slots) =
+            others
+                .chain([latest])
+                .fold((0, u32::MAX), |(mib, slots), one| {
+                    let config = &one.config;
+                    (
+                        config.memory_mib.max(mib),
+                        config.sandbox_size().slots.min(slots),
+                    )
+                });
+        let sandboxes = invocations.div_ceil(slots);
         (sandboxes > 0 && !matches!(function.state, State::Failed(_))).then(|| Self {
             sandboxes,
-            memory_mib: sizes.fold(latest.config.memory_mib, u32::max),
+            memory_mib,
             runtime: latest.config.effective_runtime().map(str::to_owned),
             placement: Some(function.placement(latest)),
             measured_mib: None,

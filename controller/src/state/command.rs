@@ -20,7 +20,9 @@ use hearth_core::store::Transaction;
 use serde::{Deserialize, Serialize};
 
 /// The newest command level (version of the command set) that this release can read.
-pub const LEVEL: u32 = 1;
+pub const LEVEL: u32 = LATEST_PUBLISHED_LEVEL;
+/// The level that added `$LATEST.PUBLISHED`.
+const LATEST_PUBLISHED_LEVEL: u32 = 2;
 /// The level of the first release. Every controller can read its commands.
 pub const FIRST_LEVEL: u32 = 1;
 
@@ -312,6 +314,11 @@ impl Command {
             | Self::ThenPublish { first, .. }
             | Self::WithDocuments { first, .. } => first.since_level(),
             Self::RaiseLevel { level } => *level,
+            Self::ChangeVersions { change, .. }
+                if matches!(**change, VersionChange::PublishLatest { .. }) =>
+            {
+                LATEST_PUBLISHED_LEVEL
+            }
             _ => FIRST_LEVEL,
         }
     }

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use hearth_core::control::VersionChange;
 use hearth_core::error::{Error, ErrorCode, NO_VERSION, Result, UNTYPED};
 use hearth_core::function::{Function, FunctionVersion, State as FunctionState, UpdateStatus};
-use hearth_core::ids::{AccountId, UnixMs, Version};
+use hearth_core::ids::{AccountId, LATEST_PUBLISHED_NUMBER, UnixMs, Version};
 use hearth_core::limits::PUBLISHED_MAX_BYTES;
 use hearth_core::name::{FunctionName, Qualifier, function_arn};
+use hearth_core::provider::PUBLISH_TO_NEEDS_PROVIDER;
 use hearth_core::versions::{Alias, PublishedVersion, Weight};
 
 use super::command::{Command, SettleOutcome};
@@ -34,6 +35,13 @@ pub(super) fn snapshots(function: &Function) -> impl Iterator<Item = &FunctionVe
 /// Completes the versions that were published while a creation or update of `$LATEST` was in
 /// progress. They get the same outcome as that change.
 pub(super) fn settle(function: &mut Function, generation: u64, outcome: &SettleOutcome) {
+    let replaced = function.versions.get_mut(&LATEST_PUBLISHED_NUMBER);
+    if let Some(version) = replaced.filter(|version| version.waits_for_update()) {
+        match outcome {
+            SettleOutcome::Successful => version.snapshot = copy_of_latest(&function.latest),
+            SettleOutcome::Failed(_) => version.source = version.snapshot.generation,
+        }
+    }
     let waiting =
         |v: &&mut PublishedVersion| v.source == generation && v.state == FunctionState::Pending;
     for version in function.versions.values_mut().filter(waiting) {
@@ -42,6 +50,14 @@ pub(super) fn settle(function: &mut Function, generation: u64, outcome: &SettleO
             SettleOutcome::Successful => FunctionState::Active,
             SettleOutcome::Failed(reason) => FunctionState::Failed(reason.clone()),
         };
+    }
+}
+
+/// Returns the snapshot for `$LATEST.PUBLISHED`.
+fn copy_of_latest(latest: &FunctionVersion) -> FunctionVersion {
+    FunctionVersion {
+        version: Version::LATEST_PUBLISHED,
+        ..latest.clone()
     }
 }
 
@@ -180,6 +196,19 @@ impl State {
                     .clone_into(&mut function.latest.revision_id);
                 Ok(true)
             }
+            VersionChange::PublishLatest {
+                code_sha256,
+                description,
+                revision_id,
+            } => {
+                // `PublishTo` of a creation or update arrives while that is still in progress.
+                if function.is_unsettled() && description.is_none() && revision_id.is_none() {
+                    check_code(function, code_sha256.as_deref())?;
+                } else {
+                    self.check_publish(function, code_sha256.as_deref(), revision_id.as_deref())?;
+                }
+                self.publish_latest(function, description.as_deref(), stamp)
+            }
             VersionChange::Delete { version } => delete_version(function, *version),
             VersionChange::CreateAlias { .. } => {
                 self.check_published(&function.account, &function.name)?;
@@ -224,15 +253,56 @@ impl State {
                 "The operation cannot be performed at this time. The function is currently in the following state: Failed",
             ));
         }
-        let current = function.latest.code.code_sha256();
-        match code_sha256 {
-            Some(expected) if !expected.is_empty() && expected != current => {
-                Err(Error::invalid(format!(
-                    "CodeSHA256 ({expected}) is different from current CodeSHA256 in $LATEST ({current}). Please try again with the CodeSHA256 in $LATEST."
-                )))
-            }
-            Some(_) | None => Ok(()),
+        check_code(function, code_sha256)
+    }
+
+    /// Creates or replaces `$LATEST.PUBLISHED`. One that can be invoked stays until the update of
+    /// `$LATEST` has succeeded, so that a deployment fails no call.
+    fn publish_latest(
+        &self,
+        function: &mut Function,
+        description: Option<&str>,
+        stamp: &VersionStamp<'_>,
+    ) -> Result<bool> {
+        if function.latest.config.provider().is_none() {
+            return Err(Error::invalid(PUBLISH_TO_NEEDS_PROVIDER));
         }
+        if let UpdateStatus::Failed(reason) = &function.update {
+            let reason = &reason.message;
+            return Err(conflict(format!(
+                "$LATEST was not published, because its last update failed: {reason}"
+            )));
+        }
+        let old = function.latest_published();
+        if old.is_none() {
+            self.check_published(&function.account, &function.name)?;
+        }
+        let before = self.code_bytes(&function.account);
+        let kept = before.saturating_sub(old.map_or(0, |old| old.snapshot.code.size_bytes));
+        let after = kept.saturating_add(function.latest.code.size_bytes);
+        self.limits.check_code(before, after)?;
+
+        let mut version = PublishedVersion {
+            snapshot: copy_of_latest(&function.latest),
+            source: function.latest.generation,
+            state: FunctionState::Active,
+            scaling: old.and_then(|old| old.scaling),
+        };
+        version.snapshot.last_modified = stamp.at;
+        stamp
+            .revision_id
+            .clone_into(&mut version.snapshot.revision_id);
+        if let Some(description) = description {
+            description.clone_into(&mut version.snapshot.config.description);
+        }
+        if function.is_unsettled() {
+            match old.filter(|old| old.state == FunctionState::Active) {
+                Some(old) => version.snapshot = old.snapshot.clone(),
+                None => version.state = FunctionState::Pending,
+            }
+        }
+        function.versions.insert(LATEST_PUBLISHED_NUMBER, version);
+        Ok(true)
     }
 
     /// Checks that the function's metadata stays within its size limit with one more version or
@@ -365,6 +435,19 @@ impl State {
             self.check_version(function, Version::Number(*weighted))?;
         }
         Ok(())
+    }
+}
+
+/// Checks that `$LATEST` has the code that a request expects.
+fn check_code(function: &Function, code_sha256: Option<&str>) -> Result<()> {
+    let current = function.latest.code.code_sha256();
+    match code_sha256 {
+        Some(expected) if !expected.is_empty() && expected != current => {
+            Err(Error::invalid(format!(
+                "CodeSHA256 ({expected}) is different from current CodeSHA256 in $LATEST ({current}). Please try again with the CodeSHA256 in $LATEST."
+            )))
+        }
+        Some(_) | None => Ok(()),
     }
 }
 

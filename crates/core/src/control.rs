@@ -204,6 +204,12 @@ pub enum VersionChange {
         /// The expected revision. The request is rejected for any other one.
         revision_id: Option<String>,
     },
+    /// Creates or replaces `$LATEST.PUBLISHED`. The fields are those of [`Self::Publish`].
+    PublishLatest {
+        code_sha256: Option<String>,
+        description: Option<String>,
+        revision_id: Option<String>,
+    },
     /// Deletes a version. Deleting a version that does not exist is not an error.
     Delete {
         /// The version's number.

@@ -263,7 +263,7 @@ fn provider(other_fields: &BTreeMap<String, String>) -> Option<String> {
     }
     // Harmless: the API validated the field against the model before it was stored.
     let config: CapacityProviderConfig =
-        crate::json::from_str(other_fields.get("CapacityProviderConfig")?).ok()?;
+        crate::json::from_str(other_fields.get(crate::sharing::PROVIDER_CONFIG)?).ok()?;
     let named = config.lambda_managed_instances_capacity_provider_config;
     Some(named.capacity_provider_arn)
 }

@@ -293,14 +293,23 @@ impl Digest {
 pub enum Version {
     /// The mutable version, `$LATEST`.
     Latest,
-    /// A published version, from 1.
+    /// A published version, from 1. The largest number is [`Version::LATEST_PUBLISHED`].
     Number(u64),
+}
+
+/// The number under which `$LATEST.PUBLISHED` is stored among the published versions.
+pub const LATEST_PUBLISHED_NUMBER: u64 = u64::MAX;
+
+impl Version {
+    /// `$LATEST.PUBLISHED`: the published version that can be replaced.
+    pub const LATEST_PUBLISHED: Self = Self::Number(LATEST_PUBLISHED_NUMBER);
 }
 
 impl fmt::Display for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Latest => f.write_str("$LATEST"),
+            Self::Number(LATEST_PUBLISHED_NUMBER) => f.write_str("$LATEST.PUBLISHED"),
             Self::Number(n) => write!(f, "{n}"),
         }
     }
@@ -309,13 +318,17 @@ impl fmt::Display for Version {
 impl TryFrom<String> for Version {
     type Error = IdError;
     fn try_from(value: String) -> Result<Self, IdError> {
-        if value == "$LATEST" {
-            return Ok(Self::Latest);
+        match value.as_str() {
+            "$LATEST" => return Ok(Self::Latest),
+            "$LATEST.PUBLISHED" => return Ok(Self::LATEST_PUBLISHED),
+            _ => {}
         }
         match value.parse() {
             // Reject `+1` and `01`, so that a parsed version is always displayed exactly as it was
             // written in the request.
-            Ok(n) if n > 0 && !value.starts_with(['+', '0']) => Ok(Self::Number(n)),
+            Ok(n @ 1..) if n != LATEST_PUBLISHED_NUMBER && !value.starts_with(['+', '0']) => {
+                Ok(Self::Number(n))
+            }
             _ => Err(IdError {
                 what: "version",
                 rule: "$LATEST or a number from 1",

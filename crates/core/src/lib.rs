@@ -35,6 +35,7 @@ pub mod public_layer;
 pub mod rendezvous;
 pub mod runtime;
 pub mod share;
+pub mod sharing;
 pub mod signing;
 pub mod source_assignment;
 pub mod staleness;

@@ -14,6 +14,15 @@ pub const MEMORY_PER_VCPU_MIB: u32 = 1_769;
 pub const TIMEOUT_DEFAULT_S: u32 = 3;
 /// Longest timeout that an operator can allow, seconds. It is AWS's limit.
 pub const TIMEOUT_MAX_S: u32 = 1_800;
+/// Largest memory of a function with a capacity provider, MB.
+pub const MANAGED_MEMORY_MAX_MIB: u32 = 32_768;
+/// Longest timeout of a function with a capacity provider, seconds. Only events and batches of event
+/// source mappings get all of it.
+pub const MANAGED_TIMEOUT_MAX_S: u32 = 5_400;
+/// Longest synchronous invocation of a function with a capacity provider, seconds.
+pub const MANAGED_SYNC_TIMEOUT_MAX_S: u32 = 900;
+/// The largest `PerExecutionEnvironmentMaxConcurrency`.
+pub const SLOTS_MAX: u32 = 1_600;
 /// The timeout of a sandbox's init phase when it does not run as part of an invocation, in
 /// milliseconds.
 pub const INIT_TIMEOUT_MS: u64 = 10_000;

@@ -289,7 +289,7 @@ mod tests {
     #[test]
     fn names_that_no_function_can_have_are_not_found() {
         let long = "x".repeat(65);
-        for name in ["a.b", long.as_str(), "f:$LATEST.PUBLISHED", "f:a$b"] {
+        for name in ["a.b", long.as_str(), "f:$LATEST.OTHER", "f:a$b"] {
             let error = FunctionRef::resolve(name, None, &scope()).unwrap_err();
             assert_eq!(error.code, ErrorCode::NotFound, "{name}");
             assert_eq!(

@@ -302,6 +302,13 @@ impl WorkerPlacement {
 pub const NO_PROVIDER: &str =
     "Scaling configurations are supported for functions with a capacity provider only.";
 
+/// The error text for `PublishTo` of a function without a capacity provider.
+pub const PUBLISH_TO_NEEDS_PROVIDER: &str =
+    "PublishTo is supported for functions with a capacity provider only.";
+
+/// The name of the provider that each account has without creating it. It selects all workers.
+pub const DEFAULT_PROVIDER: &str = "default";
+
 /// Returns the ARN of a provider.
 pub fn provider_arn(region: &str, account: &AccountId, name: &str) -> String {
     format!("arn:aws:lambda:{region}:{account}:capacity-provider:{name}")

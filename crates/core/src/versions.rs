@@ -7,14 +7,15 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::function::{CodeRef, Function, FunctionVersion, State, UpdateStatus};
-use crate::ids::{IdError, PoolKey, UnixMs, Version};
+use crate::ids::{IdError, LATEST_PUBLISHED_NUMBER, PoolKey, UnixMs, Version};
 use crate::name::Qualifier;
 use crate::signing::Signature;
 
 /// An immutable snapshot of code and configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PublishedVersion {
-    /// The snapshot. Its `generation` is the log index at which it was published.
+    /// The snapshot. Its `generation` is the log index at which it was published. For
+    /// `$LATEST.PUBLISHED`, it is that of the `$LATEST` that it copies.
     pub snapshot: FunctionVersion,
     /// The generation of `$LATEST` that the version was published from.
     pub source: u64,
@@ -24,6 +25,14 @@ pub struct PublishedVersion {
     /// The limits on the number of sandboxes, for a function with a capacity provider.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scaling: Option<Scaling>,
+}
+
+impl PublishedVersion {
+    /// Whether this is `$LATEST.PUBLISHED`, and takes over `$LATEST` once its update succeeds.
+    pub fn waits_for_update(&self) -> bool {
+        self.snapshot.version == Version::LATEST_PUBLISHED
+            && self.source != self.snapshot.generation
+    }
 }
 
 /// "The minimum and maximum number of execution environments that can be provisioned" for a
@@ -145,6 +154,11 @@ impl Function {
             Version::Latest => Some(&self.latest),
             Version::Number(n) => self.versions.get(&n).map(|v| &v.snapshot),
         }
+    }
+
+    /// Returns `$LATEST.PUBLISHED`.
+    pub fn latest_published(&self) -> Option<&PublishedVersion> {
+        self.versions.get(&LATEST_PUBLISHED_NUMBER)
     }
 
     /// Returns the version that a qualifier names. For an alias, this is its main version, not the

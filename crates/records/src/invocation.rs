@@ -38,6 +38,11 @@ pub struct InvocationRecord {
 }
 
 impl InvocationRecord {
+    /// Returns the number of invocations that ran together. `None` if the sandbox is not shared.
+    pub fn concurrency(&self) -> Option<u32> {
+        self.sandbox.as_ref()?.concurrency
+    }
+
     /// Returns the end of the last phase, in microseconds since 1970.
     pub fn end_time_us(&self) -> u64 {
         self.start_time_us.saturating_add(self.duration_us)
@@ -226,6 +231,9 @@ pub struct SandboxInfo {
     pub max_memory_used_mb: u32,
     pub billed_ms: u32,
     pub log_stream: String,
+    /// The number of invocations that ran together, if the sandbox has several slots.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub concurrency: Option<u32>,
 }
 
 #[cfg(test)]

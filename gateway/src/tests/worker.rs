@@ -147,6 +147,8 @@ impl FakeWorker {
                     busy: 0,
                     received: self.received(function),
                     started_count: 0,
+                    sandboxes: 0,
+                    slots: 0,
                     charge_mib: 0,
                     is_cpu_bound: false,
                 })

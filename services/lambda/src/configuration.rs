@@ -9,6 +9,7 @@ use hearth_core::Arn;
 use hearth_core::function::{ConfigPatch, FunctionConfig, PackageType, ReferencedLayers};
 use hearth_core::image::NOT_FOR_IMAGES;
 use hearth_core::limits::{ENVIRONMENT_MAX_BYTES, EPHEMERAL_STORAGE_MAX_MIB, LAYERS_MAX};
+use hearth_core::sharing::PROVIDER_CONFIG;
 use hearth_core::tenant::{self, TENANCY_CONFIG};
 use hearth_routing::durable::DURABLE_CONFIG;
 use serde_json::{Value, json};
@@ -17,15 +18,15 @@ use super::dependent_members::{self, VPC};
 use super::errors::{api_error, unsupported};
 use crate::errors::invalid;
 use crate::names::unsigned;
+use crate::sharing::Limits;
 use crate::{
-    CapacityProviderConfig, CreateFunctionRequest, DeadLetterConfig, Environment, EphemeralStorage,
-    FileSystemConfig, ImageConfig, LoggingConfig, SnapStart, TracingConfig,
-    UpdateFunctionConfigurationRequest,
+    CreateFunctionRequest, DeadLetterConfig, Environment, EphemeralStorage, FileSystemConfig,
+    ImageConfig, LoggingConfig, SnapStart, TracingConfig, UpdateFunctionConfigurationRequest,
 };
 
 /// The reserved environment variables, which the runtime sets. Source: "Defined runtime environment
 /// variables" in AWS's guide.
-const RESERVED_VARIABLES: [&str; 18] = [
+const RESERVED_VARIABLES: [&str; 19] = [
     "_HANDLER",
     "_X_AMZN_TRACE_ID",
     "AWS_DEFAULT_REGION",
@@ -35,6 +36,7 @@ const RESERVED_VARIABLES: [&str; 18] = [
     "AWS_LAMBDA_FUNCTION_MEMORY_SIZE",
     "AWS_LAMBDA_FUNCTION_VERSION",
     "AWS_LAMBDA_INITIALIZATION_TYPE",
+    "AWS_LAMBDA_MAX_CONCURRENCY",
     "AWS_LAMBDA_LOG_GROUP_NAME",
     "AWS_LAMBDA_LOG_STREAM_NAME",
     "AWS_ACCESS_KEY",
@@ -49,9 +51,6 @@ const RESERVED_VARIABLES: [&str; 18] = [
 /// The default memory size, in MB, of a function that has a capacity provider. Hearth accepts a
 /// smaller size for such a function, although AWS rejects it.
 const PROVIDER_MEMORY_MIB: u32 = 2_048;
-/// The default memory per vCPU, in GiB, that AWS shows for a function with a capacity provider.
-const GIB_PER_VCPU: f64 = 2.0;
-const CONCURRENCY_PER_ENVIRONMENT: i32 = 16;
 
 /// The key of a marker that is stored when an update removes all environment variables. The marker
 /// is needed because AWS then omits the environment from responses, whereas it shows an empty
@@ -99,18 +98,6 @@ impl PassthroughMembers {
     }
 }
 
-/// Returns the capacity provider of a function, as AWS shows it.
-fn provider(mut config: CapacityProviderConfig) -> Value {
-    let named = &mut config.lambda_managed_instances_capacity_provider_config;
-    named
-        .execution_environment_memory_gib_per_vcpu
-        .get_or_insert(GIB_PER_VCPU);
-    named
-        .per_execution_environment_max_concurrency
-        .get_or_insert(CONCURRENCY_PER_ENVIRONMENT);
-    json!(config)
-}
-
 /// Returns the configuration of a new function.
 pub(super) fn from_create_request(
     input: CreateFunctionRequest,
@@ -137,7 +124,7 @@ pub(super) fn from_create_request(
         config.timeout_s = unsigned(timeout);
     }
     if let Some(memory) = input.memory_size {
-        config.memory_mib = memory_mib(memory)?;
+        config.memory_mib = unsigned(memory);
     } else if input.capacity_provider_config.is_some() {
         config.memory_mib = PROVIDER_MEMORY_MIB;
     }
@@ -170,8 +157,8 @@ pub(super) fn from_create_request(
     retained.put(TENANCY_CONFIG, input.tenancy_config.map(|v| json!(v)));
     retained.put(DURABLE_CONFIG, input.durable_config.map(|v| json!(v)));
     retained.put(
-        "CapacityProviderConfig",
-        input.capacity_provider_config.map(provider),
+        PROVIDER_CONFIG,
+        input.capacity_provider_config.map(|v| json!(v)),
     );
     config.other_fields = retained.0;
     dependent_members::check(&config)?;
@@ -208,8 +195,8 @@ pub(super) fn from_update_request(
         input.logging_config,
     );
     retained.put(
-        "CapacityProviderConfig",
-        input.capacity_provider_config.map(provider),
+        PROVIDER_CONFIG,
+        input.capacity_provider_config.map(|v| json!(v)),
     );
     retained.put(DURABLE_CONFIG, input.durable_config.map(|v| json!(v)));
     // AWS changes nothing if the environment has no `Variables`, and removes all variables if the
@@ -224,7 +211,7 @@ pub(super) fn from_update_request(
         role: input.role,
         description: input.description,
         timeout_s: input.timeout.map(unsigned),
-        memory_mib: input.memory_size.map(memory_mib).transpose()?,
+        memory_mib: input.memory_size.map(unsigned),
         ephemeral_storage_mib: ephemeral_mib(input.ephemeral_storage)?,
         environment,
         sealed_environment: None,
@@ -313,22 +300,18 @@ fn check_managed(members: &[(&str, bool)]) -> Result<(), ApiError> {
     }
 }
 
-/// Checks a function's timeout against the operator's limit, which is lower than the limit in the
-/// API model.
-pub(super) fn check_timeout(seconds: Option<i32>, max_s: u32) -> Result<(), ApiError> {
-    match seconds.filter(|seconds| unsigned(*seconds) > max_s) {
-        Some(seconds) => Err(at_most(seconds, "timeout", max_s)),
+/// Checks a function's timeout and memory size, whose limits may be lower than in the API model.
+pub(super) fn check_limits(
+    timeout_s: Option<i32>,
+    memory_mib: Option<i32>,
+    limits: Limits,
+) -> Result<(), ApiError> {
+    let check = |value: Option<i32>, path, max| match value.filter(|value| unsigned(*value) > max) {
+        Some(value) => Err(at_most(value, path, max)),
         None => Ok(()),
-    }
-}
-
-fn memory_mib(mib: i32) -> Result<u32, ApiError> {
-    let value = unsigned(mib);
-    let max = hearth_core::limits::MEMORY_MAX_MIB;
-    if value <= max {
-        return Ok(value);
-    }
-    Err(at_most(mib, "memorySize", max))
+    };
+    check(timeout_s, "timeout", limits.timeout_s)?;
+    check(memory_mib, "memorySize", limits.memory_mib)
 }
 
 fn at_most(value: i32, path: &str, max: u32) -> ApiError {
@@ -476,7 +459,7 @@ mod tests {
             rejection_of(|i| i.ephemeral_storage = Some(EphemeralStorage { size: 10_241 }))
                 .contains("'ephemeralStorage.size'")
         );
-        let timeout = check_timeout(Some(901), 900).unwrap_err();
+        let timeout = check_limits(Some(901), None, Limits::new(false, 900)).unwrap_err();
         assert!(timeout.message().ends_with("less than or equal to 900"));
         let variables = |name: &str, value: String| {
             Some(Environment {

@@ -12,8 +12,8 @@ use crate::{FileSystemConfig, LoggingConfig, SnapStart, VpcConfig};
 
 pub(super) const VPC: &str = hearth_core::vpc::VpcConfig::MEMBER;
 const FILES: &str = hearth_core::file_system::FileSystemConfig::MEMBER;
-const SNAP_START: &str = "SnapStart";
-const LOGGING: &str = "LoggingConfig";
+pub(super) const SNAP_START: &str = "SnapStart";
+pub(super) const LOGGING: &str = "LoggingConfig";
 
 /// Whether an update must be checked together with the function's current configuration.
 pub(super) fn needs_cross_check(patch: &ConfigPatch) -> bool {
@@ -152,7 +152,7 @@ fn access_point(config: &FunctionConfig) -> Option<String> {
 }
 
 // Harmless: members are stored as the JSON of the types that are read here.
-fn member<T: DeserializeOwned>(
+pub(super) fn member<T: DeserializeOwned>(
     retained: &std::collections::BTreeMap<String, String>,
     name: &str,
 ) -> Option<T> {

@@ -81,6 +81,14 @@ pub(super) fn qualified_document(
         Some(qualifier) => format!("{arn}:{qualifier}"),
         None => arn,
     };
+    if published.waits_for_update() {
+        let coming = FunctionVersion {
+            version,
+            ..function.latest.clone()
+        };
+        let (name, update) = (function.name.as_str(), UpdateStatus::InProgress);
+        return snapshot(&coming, &published.state, &update, name, arn, region);
+    }
     let update = match &published.state {
         State::Pending => UpdateStatus::None,
         State::Active => UpdateStatus::Successful,

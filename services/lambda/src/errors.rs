@@ -99,7 +99,7 @@ pub(super) fn translate_update_error(request: &ControlRequest, arn: &str, error:
             | ControlRequest::UpdateFunctionConfiguration { .. }
             | ControlRequest::ThenPublish { .. }
             | ControlRequest::ChangeVersions {
-                change: VersionChange::Publish { .. },
+                change: VersionChange::Publish { .. } | VersionChange::PublishLatest { .. },
                 ..
             }
     );

@@ -54,6 +54,7 @@ pub mod rules;
 pub mod running;
 mod runtime_config;
 mod scaling;
+mod sharing;
 mod signature;
 mod signing;
 #[cfg_attr(

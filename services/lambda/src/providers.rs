@@ -6,19 +6,20 @@
 
 use hearth_aws_protocol::{ApiError, codes as shared};
 use hearth_core::control::{ControlReply, ControlRequest};
+use hearth_core::fields::ModelFields;
 use hearth_core::function::State;
 use hearth_core::ids::{AccountId, UnixMs, Version};
 use hearth_core::name::{FunctionName, function_arn};
 use hearth_core::provider::{
-    CapacityProvider, STORED_FIELDS, WorkerPlacement, check_selector, own_provider, provider_arn,
-    provider_not_found,
+    CapacityProvider, DEFAULT_PROVIDER, STORED_FIELDS, Selector, WorkerPlacement, check_selector,
+    own_provider, provider_arn, provider_not_found,
 };
 use hearth_kit::{
     Context, InputWithMembers, NewDocument, StoredDocument, TransactionBuilder, too_many_writers,
     transact,
 };
 
-use super::errors::{api_error, from_kit_error};
+use super::errors::{api_error, from_kit_error, invalid};
 use super::resources::{self, NamedResource, find, with_documents};
 use super::{documents, page};
 use crate::control::unexpected;
@@ -65,13 +66,18 @@ pub(super) async fn create(
         plan.create(new).map_err(from_kit_error)?;
         // If the cluster has no room for more metadata, report the limit error that is specific to
         // capacity providers instead of the generic one that other operations use.
-        let is_created = cx.commit(plan).await.map_err(|error| {
-            if error.code() == shared::LIMIT_EXCEEDED {
-                ApiError::new(codes::CAPACITY_PROVIDER_LIMIT_EXCEEDED, error.message())
-            } else {
-                from_kit_error(error)
-            }
-        })?;
+        let is_created = if name == DEFAULT_PROVIDER {
+            // Functions may use it already.
+            place_functions(cx, cx.account(), &provider, plan).await?
+        } else {
+            cx.commit(plan).await.map_err(|error| {
+                if error.code() == shared::LIMIT_EXCEEDED {
+                    ApiError::new(codes::CAPACITY_PROVIDER_LIMIT_EXCEEDED, error.message())
+                } else {
+                    from_kit_error(error)
+                }
+            })?
+        };
         if is_created {
             return Ok(CreateCapacityProviderResponse {
                 capacity_provider: Some(document(cx, &provider, "Pending")),
@@ -149,19 +155,39 @@ pub(super) async fn place(
     plan: &mut TransactionBuilder,
 ) -> Result<Box<WorkerPlacement>, ApiError> {
     let name = own_provider(&cx.region, cx.account(), &arn).map_err(api_error)?;
-    let found = provider(cx, name).await?;
-    plan.unchanged(&found);
-    let selector = found.value.selector();
+    let selector = match stored_or_default(cx, name).await? {
+        Some(found) => {
+            plan.unchanged(&found);
+            found.value.selector()
+        }
+        None => {
+            plan.require_revision::<CapacityProvider>(name, None);
+            Selector::default()
+        }
+    };
     let provider = arn;
     Ok(Box::new(WorkerPlacement { provider, selector }))
 }
 
 async fn provider(cx: &Context, name: &str) -> Result<StoredDocument<CapacityProvider>, ApiError> {
-    let missing = || {
+    stored_or_default(cx, name).await?.ok_or_else(|| {
+        invalid(
+            "The built-in capacity provider default cannot be changed or deleted. To choose its workers, create a provider with that name.",
+        )
+    })
+}
+
+/// Returns a provider that the account has created, or `None` for the built-in one.
+async fn stored_or_default(
+    cx: &Context,
+    name: &str,
+) -> Result<Option<StoredDocument<CapacityProvider>>, ApiError> {
+    let found = find(cx, name).await?;
+    if found.is_none() && name != DEFAULT_PROVIDER {
         let arn = provider_arn(&cx.region, cx.account(), name);
-        api_error(provider_not_found(&arn))
-    };
-    find(cx, name).await?.ok_or_else(missing)
+        return Err(api_error(provider_not_found(&arn)));
+    }
+    Ok(found)
 }
 
 pub(super) async fn get(
@@ -169,9 +195,14 @@ pub(super) async fn get(
     input: GetCapacityProviderRequest,
 ) -> Result<GetCapacityProviderResponse, ApiError> {
     let name = name(cx, &input.capacity_provider_name)?;
-    let found = provider(cx, &name).await?;
+    let provider = match stored_or_default(cx, &name).await? {
+        Some(found) => found.value,
+        None => {
+            CapacityProvider::new(&name, &ModelFields::default(), UnixMs(0)).map_err(api_error)?
+        }
+    };
     Ok(GetCapacityProviderResponse {
-        capacity_provider: Some(document(cx, &found.value, ACTIVE)),
+        capacity_provider: Some(document(cx, &provider, ACTIVE)),
     })
 }
 
@@ -249,7 +280,7 @@ pub(super) async fn list_versions(
     let request = input.capacity_provider_name;
     let name = name(cx, &request)?;
     let (region, account) = (&cx.region, cx.account());
-    let found = provider(cx, &name).await;
+    let found = stored_or_default(cx, &name).await;
     found.map_err(|error| with_requested_name(error, &request))?;
     let arn = provider_arn(region, account, &name);
     let after = input.marker.as_deref().map(after).transpose()?;

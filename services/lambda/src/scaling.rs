@@ -50,7 +50,7 @@ pub(super) async fn get(
     let (found, status) = provisioned(cx, &function).await?;
     check_provider(&found)?;
     let Some(published) = found.versions.get(&version) else {
-        return Err(missing(cx, &function, &version.to_string()));
+        return Err(missing(cx, &function, &input.qualifier));
     };
     let available = status.get(&version).map_or(0, |status| status.available);
     let applied = published.scaling.map(|scaling| Scaling {
@@ -58,7 +58,7 @@ pub(super) async fn get(
         ..scaling
     });
     Ok(GetFunctionScalingConfigResponse {
-        function_arn: Some(function.arn(&cx.region) + &format!(":{version}")),
+        function_arn: Some(function.arn(&cx.region) + &format!(":{}", input.qualifier)),
         applied_function_scaling_config: applied.map(to_output),
         requested_function_scaling_config: published.scaling.map(to_output),
     })
@@ -69,8 +69,7 @@ fn named(cx: &Context, name: &str, qualifier: &str) -> Result<(FunctionRef, u64)
     let function = unqualified(cx, name)?;
     match qualifier.parse() {
         Ok(Qualifier::Version(Version::Number(version))) => Ok((function, version)),
-        // Anything but a version number is reported as missing. That includes `$LATEST.PUBLISHED`,
-        // which Hearth's functions never have.
+        // Anything but a published version is reported as missing.
         Ok(_) | Err(_) => Err(missing(cx, &function, qualifier)),
     }
 }

@@ -4,9 +4,9 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::control::{ControlRequest, VersionChange};
 use hearth_core::function::Function;
 use hearth_core::ids::Version;
+use hearth_core::name::FunctionRef;
 use hearth_kit::Context;
 
-use super::errors::unsupported;
 use super::{documents, keys, page};
 use crate::control::{control_function, read};
 use crate::names::{owned, unqualified};
@@ -19,25 +19,64 @@ pub(super) async fn publish(
     cx: &Context,
     input: PublishVersionRequest,
 ) -> Result<FunctionConfiguration, ApiError> {
-    if input.publish_to.is_some() {
-        return Err(unsupported("publishing to $LATEST.PUBLISHED (PublishTo)"));
-    }
     let function = unqualified(cx, &input.function_name)?;
-    let (account, name) = owned(&function);
+    let PublishVersionRequest {
+        code_sha256,
+        description,
+        revision_id,
+        ..
+    } = input;
+    let change = match input.publish_to {
+        Some(_) => VersionChange::PublishLatest {
+            code_sha256,
+            description,
+            revision_id,
+        },
+        None => VersionChange::Publish {
+            code_sha256,
+            description,
+            revision_id,
+        },
+    };
+    apply(cx, &function, change).await
+}
+
+/// Publishes the result of a creation or update as `$LATEST.PUBLISHED`.
+pub(super) async fn publish_latest(
+    cx: &Context,
+    function: &FunctionRef,
+    changed: &Function,
+) -> Result<FunctionConfiguration, ApiError> {
+    let change = VersionChange::PublishLatest {
+        code_sha256: Some(changed.latest.code.code_sha256()),
+        description: None,
+        revision_id: None,
+    };
+    apply(cx, function, change).await
+}
+
+/// Applies a change that publishes a version, and describes that version.
+async fn apply(
+    cx: &Context,
+    function: &FunctionRef,
+    change: VersionChange,
+) -> Result<FunctionConfiguration, ApiError> {
+    let is_numbered = matches!(change, VersionChange::Publish { .. });
+    let (account, name) = owned(function);
     let request = ControlRequest::ChangeVersions {
         account,
         name,
-        change: VersionChange::Publish {
-            code_sha256: input.code_sha256,
-            description: input.description,
-            revision_id: input.revision_id,
-        },
+        change,
     };
-    let published = control_function(cx, &request, &function).await?;
-    let newest = Version::Number(published.last_version);
+    let published = control_function(cx, &request, function).await?;
+    let version = if is_numbered {
+        Version::Number(published.last_version)
+    } else {
+        Version::LATEST_PUBLISHED
+    };
     keys::redact(
         cx,
-        documents::version_document(&published, newest, &cx.region),
+        documents::version_document(&published, version, &cx.region),
     )
     .await
 }

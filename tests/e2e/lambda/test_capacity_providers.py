@@ -109,7 +109,7 @@ def test_versions_of_a_provider(client, name):
     shown = made["CapacityProviderConfig"]["LambdaManagedInstancesCapacityProviderConfig"]
     assert shown == {
         "CapacityProviderArn": arn(name),
-        "PerExecutionEnvironmentMaxConcurrency": 16,
+        "PerExecutionEnvironmentMaxConcurrency": 1,
         "ExecutionEnvironmentMemoryGiBPerVCpu": 2.0,
     }
     listed = document(client.list_function_versions_by_capacity_provider(CapacityProviderName=name))

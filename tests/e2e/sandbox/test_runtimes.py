@@ -9,9 +9,11 @@ import json
 import os
 import re
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from support.capacity_providers import limit_to_one_sandbox, shared
 from support.harness import (
     HEARTH,
     ROOT,
@@ -244,6 +246,20 @@ def test_event_context_and_log_arrive(client, what, function):
 def test_a_connection_lives_from_one_invocation_to_the_next(client, what, name):
     call = sequential_function(client, what, name)
     assert [call("echo")[1]["count"] for _ in range(4)] == [1, 2, 3, 4]
+
+
+@for_languages("python3.1", "python3.9", "nodejs22", "nodejs24", "nodejs26", "java17", "java2", "go")
+def test_a_shared_sandbox_runs_an_invocation_beside_one_that_waits(cluster, client, what, name):
+    create(client, name, what.files(), what.runtime, what.handler, Timeout=8, MemorySize=1024, **shared(3))
+    limit_to_one_sandbox(client, name)
+    invoke_ok(client, name, {"do": "echo"})
+    logs = cluster.client(service="logs")
+    with ThreadPoolExecutor(1) as pool:
+        sleeping = pool.submit(invoke, client, name, {"do": "sleep"})
+        until(lambda: "".join(log_messages(logs, f"/aws/lambda/{name}")).count("platform.start") == 2, "the first runs")
+        assert invoke_ok(client, name, {"do": "echo"})["event"] == {"do": "echo"}
+        assert not sleeping.done()
+        assert sleeping.result()[1]["errorType"] == "Sandbox.Timedout"
 
 
 # For runtimes whose processes are begun before a function needs them: whether this one was, which its command line or

@@ -171,6 +171,12 @@ fn signed(rng: &mut SimRng, max: u64) -> i64 {
 }
 
 impl RunPlan {
+    /// Returns the number of slots in the sandboxes of the load's functions, if they are shared.
+    /// That is so for half of the seeds.
+    pub fn shared_slots(&self) -> Option<u64> {
+        Some(self.seed % 4).filter(|slots| *slots > 1)
+    }
+
     /// Generates the plan for a seed.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {

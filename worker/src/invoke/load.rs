@@ -124,13 +124,16 @@ fn send_report(engine: &Engine, outbox: &Outbox, changed: ChangeSet) -> usize {
 }
 
 fn version_load(pool: &VersionPool, outbox: &Outbox) -> (RequestCounter, pb::VersionLoad) {
-    let mut counts = PoolCounts::default();
+    let (mut counts, mut sandboxes) = (PoolCounts::default(), 0);
     let received = outbox.received(&pool.key);
     let free = received.count_idle(|| {
-        counts = pool.counts();
+        (counts, sandboxes) = pool.counts();
         counts.idle
     });
+    let if_shared = |count| if pool.is_shared() { count } else { 0 };
     let load = pb::VersionLoad {
+        slots: if_shared(pool.expected_slots()),
+        sandboxes: if_shared(sandboxes),
         version: Some((&pool.key).into()),
         idle: free.idle,
         starting: counts.starting,

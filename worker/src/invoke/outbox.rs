@@ -371,6 +371,8 @@ impl Outbox {
                 started: version.started_count,
                 charge_mib: version.charge_mib,
                 is_cpu_bound: version.is_cpu_bound,
+                slots: version.slots,
+                sandboxes: version.sandboxes,
             };
             received.is_changed(reported).then_some(version)
         });

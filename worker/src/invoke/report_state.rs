@@ -46,6 +46,8 @@ pub(super) struct ReportedState {
     pub(super) started: u64,
     pub(super) charge_mib: u32,
     pub(super) is_cpu_bound: bool,
+    pub(super) slots: u32,
+    pub(super) sandboxes: u32,
 }
 
 impl RequestCounter {
@@ -189,6 +191,8 @@ mod tests {
             counts,
             received,
             started: 1,
+            sandboxes: 0,
+            slots: 0,
             charge_mib: 0,
             is_cpu_bound: false,
         }

@@ -43,8 +43,7 @@ use crate::telemetry::TelemetryHub;
 /// The size of one read of a function's output in bytes, which is a pipe's capacity.
 const READ_BYTES: usize = 64 * 1024;
 
-/// The maximum number of pending requests to drain the output pipe. A small number is enough,
-/// because a sandbox runs one invocation at a time.
+/// The maximum number of pending requests to drain the output pipe. Further ones wait.
 const DRAINS: usize = 4;
 
 /// The maximum number of bytes that one drain of the output pipe reads. This is the largest pipe
@@ -113,6 +112,26 @@ impl Drop for ReadGuard<'_> {
     }
 }
 
+/// The output that is kept for `LogType=Tail`.
+#[derive(Debug, Default)]
+struct Tails {
+    whole: LogTail,
+    /// In a shared sandbox, the lines that have the id of a request. The other lines may have the
+    /// data of other callers.
+    by_request: Vec<(String, LogTail)>,
+}
+
+impl Tails {
+    fn push(&mut self, bytes: &[u8]) {
+        self.whole.push(bytes);
+        for (id, tail) in &mut self.by_request {
+            let lines = bytes.split_inclusive(|byte| *byte == b'\n');
+            let has_id = |line: &&[u8]| String::from_utf8_lossy(line).contains(id.as_str());
+            lines.filter(has_id).for_each(|line| tail.push(line));
+        }
+    }
+}
+
 /// The log of one sandbox. Everything goes to the store. The tail is kept for `LogType=Tail`.
 #[derive(Debug)]
 pub(crate) struct SandboxLog {
@@ -121,7 +140,7 @@ pub(crate) struct SandboxLog {
     /// The tenant of the sandbox, for functions that isolate tenants.
     tenant: Option<TenantId>,
     sink: LogSink,
-    tail: Mutex<LogTail>,
+    tail: Mutex<Tails>,
     drains: mpsc::Sender<DrainRequest>,
     requests: Mutex<Option<mpsc::Receiver<DrainRequest>>>,
     /// The hub that passes telemetry to the sandbox's extensions. It is unset if there are no
@@ -330,7 +349,7 @@ impl SandboxLog {
     /// Drops the tail of the last invocation. Keeps a tail for the next one only if its caller
     /// wants it.
     pub(crate) fn begin_tail(&self, is_wanted: bool) {
-        *self.tail.lock() = if is_wanted {
+        self.tail.lock().whole = if is_wanted {
             LogTail::default()
         } else {
             LogTail::with_capacity(0)
@@ -339,7 +358,21 @@ impl SandboxLog {
 
     /// Returns the log tail collected so far, and starts a new one.
     pub(crate) fn take_tail(&self) -> Vec<u8> {
-        std::mem::take(&mut *self.tail.lock()).into_bytes()
+        std::mem::take(&mut self.tail.lock().whole).into_bytes()
+    }
+
+    /// Keeps a tail for one invocation of a shared sandbox.
+    pub(crate) fn begin_request_tail(&self, request_id: &str) {
+        let tails = &mut self.tail.lock().by_request;
+        tails.retain(|(id, _)| id != request_id);
+        tails.push((request_id.to_owned(), LogTail::default()));
+    }
+
+    /// Returns and removes that tail. It is empty if none was kept.
+    pub(crate) fn take_request_tail(&self, request_id: &str) -> Vec<u8> {
+        let tails = &mut self.tail.lock().by_request;
+        let index = tails.iter().position(|(id, _)| id == request_id);
+        index.map_or_else(Vec::new, |index| tails.swap_remove(index).1.into_bytes())
     }
 
     /// Waits until the log has all output that the function has printed by now.

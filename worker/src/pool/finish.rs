@@ -15,6 +15,7 @@ use crate::cloudwatch::InvocationSample;
 use crate::invoke::outbox::InvocationOutcome;
 use crate::logs::sink::LinePosition;
 use crate::metrics::{OutcomeLabel, seconds};
+use crate::rules::memory::AdmissionClass;
 use crate::rules::metering::billed_ms;
 use crate::rules::report::{EndStatus, Report, end_line};
 use crate::rules::telemetry::event::{Record, ReportInfo, Span};
@@ -48,6 +49,8 @@ struct EndLinesInput<'a> {
     request_id: &'a str,
     trace_id: &'a str,
     duration_us: u64,
+    /// The invocation's part of a shared sandbox's busy time.
+    share_ms: Option<u64>,
     produced_bytes: u64,
     status: EndStatus,
     /// The time in which the invocation waited only for its extensions.
@@ -76,32 +79,40 @@ impl Sandbox {
             CompletionCause::Posted(posted) => posted.produced_bytes(),
             CompletionCause::Fault(_) | CompletionCause::TimedOut => 0,
         };
-        let resolved = self.resolve(&invocation.request_id, ending);
+        let resolved = self.resolve(invocation, ending);
         let running_us = self.running_us(taken_us, current.earlier_paused_us, now);
-        let duration_us = self.duration_us(running_us, &resolved.status);
-        if let Some(hub) = self.log.hub() {
+        let duration_us = self.duration_us(running_us, &resolved.status, invocation.class);
+        // As on AWS, a shared sandbox has no `platform.runtimeDone` for its extensions.
+        if let Some(hub) = self.log.hub().filter(|_| current.share.is_none()) {
             hub.runtime_failed(invocation, &resolved.status, duration_us);
         }
         let lines = EndLinesInput {
             request_id: &invocation.request_id,
             trace_id: &invocation.trace_id,
             duration_us,
+            share_ms: current.share.map(|share| share.billed_ms),
             produced_bytes,
             status: resolved.status.clone(),
             overhead_us: None,
             is_wanted: invocation.log_tail,
         };
         self.push_lines(lines, now);
-        let log_tail = self.log.take_tail();
+        let log_tail = match current.share {
+            Some(_) => self.log.take_request_tail(&invocation.request_id),
+            None => self.log.take_tail(),
+        };
         self.respond(current, resolved, duration_us, log_tail);
         self.log.finish_end_lines();
     }
 
     /// Rejects an invocation that was not started here. The gateway can send it to another sandbox.
     pub(super) fn reject(&self, invocation: Invocation, reason: Reason) {
-        if reason == Reason::Fenced {
-            // A fenced invocation never used its sandbox, so the sandbox is free again.
+        // The invocation never used its slot. But an only slot stays occupied while its runtime works.
+        if reason == Reason::Fenced || (self.is_shared() && reason == Reason::NoSandbox) {
             self.pool.on_released(self.id);
+        }
+        if self.is_shared() && invocation.log_tail {
+            self.log.take_request_tail(&invocation.request_id);
         }
         self.metrics.in_flight.dec();
         self.metrics.ended(OutcomeLabel::Refused);
@@ -112,7 +123,7 @@ impl Sandbox {
     pub(super) fn respond_early(&self, current: CurrentInvocation, ending: CompletionCause) {
         let now = self.clock.monotonic_us();
         let duration_us = self.running_us(current.taken_us, current.earlier_paused_us, now);
-        let resolved = self.resolve(&current.invocation.request_id, ending);
+        let resolved = self.resolve(&current.invocation, ending);
         self.respond(current, resolved, duration_us, Vec::new());
     }
 
@@ -128,10 +139,10 @@ impl Sandbox {
         }
         let status = status.unwrap_or_else(|| post.status.clone());
         if status == EndStatus::Timeout {
-            self.log_timeout(&post.request_id);
+            self.log_timeout(&post.request_id, post.class);
         }
         let running_us = self.running_us(post.taken_us, post.earlier_paused_us, now);
-        let duration_us = self.duration_us(running_us, &status);
+        let duration_us = self.duration_us(running_us, &status, post.class);
         if let Some(hub) = self.log.hub().filter(|_| post.runtime_done_us.is_none()) {
             post.status = status.clone();
             hub.runtime_done(&post, now);
@@ -140,6 +151,7 @@ impl Sandbox {
             request_id: &post.request_id,
             trace_id: &post.trace_id,
             duration_us,
+            share_ms: None,
             produced_bytes: post.produced_bytes,
             status,
             overhead_us: Some(overhead_us),
@@ -150,7 +162,7 @@ impl Sandbox {
         // The permit is released first, so that it is free when the response arrives.
         drop(post.permit);
         if let Some((current, posted)) = post.held {
-            let resolved = self.resolve(&post.request_id, CompletionCause::Posted(posted));
+            let resolved = self.resolve(&current.invocation, CompletionCause::Posted(posted));
             self.respond(current, resolved, duration_us, log_tail);
         }
         self.log.finish_end_lines();
@@ -163,23 +175,24 @@ impl Sandbox {
 
     /// Returns the reported duration of an invocation. For a timeout it is at most the timeout,
     /// even if the worker noticed it later.
-    fn duration_us(&self, measured_us: u64, status: &EndStatus) -> u64 {
+    fn duration_us(&self, measured_us: u64, status: &EndStatus, class: AdmissionClass) -> u64 {
         match status {
-            EndStatus::Timeout => measured_us.min(self.pool.timeout_us()),
+            EndStatus::Timeout => measured_us.min(self.pool.timeout_us_for(class)),
             EndStatus::Success | EndStatus::Error(_) => measured_us,
         }
     }
 
     /// Logs a timeout. Returns its duration in ms.
-    fn log_timeout(&self, request_id: &str) -> u64 {
-        let timeout_ms = self.pool.timeout_us() / 1_000;
+    fn log_timeout(&self, request_id: &str, class: AdmissionClass) -> u64 {
+        let timeout_ms = self.pool.timeout_us_for(class) / 1_000;
         let line = fault::timeout_line(self.clock.unix_ms(), request_id, timeout_ms);
         self.log
             .write_platform_line(LinePosition::AtEnd, &format!("{line}\n\n"));
         timeout_ms
     }
 
-    fn resolve(&self, id: &str, ending: CompletionCause) -> InvocationResult {
+    fn resolve(&self, invocation: &Invocation, ending: CompletionCause) -> InvocationResult {
+        let id = &invocation.request_id;
         let (payload, status, ended) = match ending {
             CompletionCause::Posted(PostedResult::Response(payload)) => {
                 (payload, EndStatus::Success, OutcomeLabel::Success)
@@ -210,7 +223,7 @@ impl Sandbox {
                 (fault.document(id), fault.end_status(), ended)
             }
             CompletionCause::TimedOut => (
-                fault::timeout_document(id, self.log_timeout(id)),
+                fault::timeout_document(id, self.log_timeout(id, invocation.class)),
                 EndStatus::Timeout,
                 OutcomeLabel::Timeout,
             ),
@@ -304,6 +317,7 @@ impl Sandbox {
         let report = Report {
             request_id: over.request_id,
             duration_us: over.duration_us,
+            share_ms: over.share_ms,
             memory_mib: self.pool.memory_mib(),
             max_memory_used_mib: inner.peak.mib.min(self.pool.memory_mib()),
             init_us: inner.times.init_us.take(),
@@ -311,8 +325,8 @@ impl Sandbox {
             status: over.status.clone(),
         };
         drop(inner);
-        let billed_ms = billed_ms(report.billed_us());
-        self.log.record_billing(billed_ms, self.is_provisioned);
+        self.log
+            .record_billing(report.billed_ms(), self.is_provisioned);
         self.write_end_lines(&over, &report);
         if let Some(hub) = self.log.hub() {
             hub.report(&report, over.trace_id, over.overhead_us);

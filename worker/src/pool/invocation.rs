@@ -47,6 +47,8 @@ pub(crate) struct Invocation {
 #[derive(Debug)]
 pub(crate) struct RuntimeEvent {
     pub(crate) request_id: String,
+    /// The number that tells the attempts of one request apart, in a shared sandbox.
+    pub(crate) invocation_id: Option<u64>,
     pub(crate) deadline_unix_ms: u64,
     pub(crate) invoked_arn: String,
     pub(crate) trace_id: String,
@@ -83,6 +85,7 @@ impl Invocation {
     pub(crate) fn delivery(&self, deadline_unix_ms: u64) -> RuntimeEvent {
         RuntimeEvent {
             request_id: self.request_id.clone(),
+            invocation_id: None,
             deadline_unix_ms,
             invoked_arn: self.invoked_arn.clone(),
             trace_id: self.trace_id.clone(),

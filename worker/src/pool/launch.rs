@@ -14,7 +14,7 @@ use hearth_core::architecture::{ARM64, NATIVE};
 use hearth_core::function::{ENVIRONMENT_IS_ENCRYPTED, FunctionConfig, PackageType};
 use hearth_core::ids::MonotonicMs;
 use hearth_core::isolation::GVISOR;
-use hearth_core::limits::SANDBOX_PIDS;
+use hearth_core::limits::{SANDBOX_PIDS, TIMEOUT_MAX_S};
 use hearth_core::vpc::VpcConfig;
 use hearth_node::telemetry::set_parent;
 use hearth_proto::internal::v1 as pb;
@@ -308,9 +308,11 @@ fn credentials(engine: &Engine, sandbox: &Sandbox) -> Option<Arc<RoleCredentials
         .catalog
         .credentials(key, &version.config.role)?;
     let node_env = &engine.node_env;
+    // The retirement leaves time for a last invocation with the usual maximum timeout.
+    let beyond_s = version.config.timeout_s.saturating_sub(TIMEOUT_MAX_S);
     let left_ms = credentials
         .expires_ms
-        .saturating_sub(node_env.clock.unix_ms());
+        .saturating_sub(node_env.clock.unix_ms() + u64::from(beyond_s) * 1_000);
     let now = MonotonicMs(node_env.clock.monotonic_ms());
     sandbox.retire_at(retirement_time(now, left_ms, node_env.random.u64()));
     if sandbox.pool.has_snap_start() {
@@ -468,7 +470,7 @@ async fn specify(
         env: program.env,
         cwd: program.cwd,
         memory_mib: config.memory_mib,
-        pids_max: SANDBOX_PIDS,
+        pids_max: SANDBOX_PIDS + sandbox.slots - 1,
         tmp_mib: config.ephemeral_storage_mib,
         storage: Default::default(),
         hostname: HOST_NAME.into(),

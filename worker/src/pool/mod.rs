@@ -49,7 +49,7 @@ pub(crate) use parts::{
 };
 use pb::invoke_rejection::Reason;
 use prepared_pool::PreparedPool;
-use sandbox::Sandbox;
+use sandbox::{Sandbox, SandboxPurpose};
 use tracing::{debug, warn};
 use version::{AcquiredSandbox, VersionPool};
 
@@ -328,14 +328,20 @@ impl Engine {
         let instance = self.node_env.random.uuid().replace('-', "");
         let (version, config) = (Arc::clone(&pool.log), &pool.version.config);
         let log = self.logs.sandbox_log(version, &pool.key, config, &instance);
+        // A debugger attaches to one thread of one process.
+        let is_shared = pool.is_shared() && self.sources.development.debugger(&pool.key).is_none();
+        let purpose = SandboxPurpose {
+            pending,
+            is_provisioned,
+            slots: if is_shared { pool.size.slots } else { 1 },
+        };
         Sandbox::new(
             id,
             Arc::clone(pool),
             log,
             self.metrics.clone(),
             memory,
-            pending,
-            is_provisioned,
+            purpose,
         )
     }
 
@@ -361,6 +367,9 @@ impl Engine {
                 continue;
             }
             pool.probe_cpu(saturated_cpus);
+            if pool.is_shared() {
+                pool.adapt_slots(saturated_cpus == 0);
+            }
             let is_expected = pool.tidy(if is_kept {
                 self.settings.idle_timeout_ms
             } else {
@@ -527,15 +536,12 @@ mod tests {
         let id = SandboxId(engine.starts.next_id.fetch_add(1, Ordering::Relaxed));
         let memory = pool.memory.admit(AdmissionClass::Synchronous).unwrap();
         let metrics = engine.metrics.clone();
-        let sandbox = Sandbox::new(
-            id,
-            Arc::clone(&pool),
-            log,
-            metrics,
-            memory,
+        let purpose = sandbox::SandboxPurpose {
             pending,
             is_provisioned,
-        );
+            slots: 1,
+        };
+        let sandbox = Sandbox::new(id, Arc::clone(&pool), log, metrics, memory, purpose);
         pool.add(Arc::clone(&sandbox));
         sandbox
     }

@@ -121,7 +121,7 @@ impl Engine {
         let before = kept.insert(pool.clone(), Arc::clone(&version_pool));
         drop(kept);
         // A different pool under the same key means that the function was deleted and created
-        // again. Release the provisioned sandboxes of the old one.
+        // again, or that `$LATEST.PUBLISHED` was replaced. Release the provisioned sandboxes of the old one.
         if let Some(before) = before.filter(|before| !Arc::ptr_eq(before, &version_pool)) {
             before.keep_fewer(u32::MAX);
         }

@@ -13,10 +13,11 @@ mod pause;
 mod report;
 mod response;
 mod shutdown;
+mod slots;
 mod snap_start;
 mod termination;
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -28,9 +29,10 @@ use hearth_node::clock::SharedClock;
 use hearth_proto::internal::v1::invoke_rejection::Reason;
 pub(super) use inner::{CurrentInvocation, SandboxInner};
 pub(crate) use response::{BodyPermit, PostedResult, RuntimeApiRejection};
+use slots::SharedState;
 use snap_start::SnapStartPhase;
 pub(super) use snap_start::TemplateResult;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, Semaphore, oneshot};
 use tracing::{Span, warn};
 
 use crate::logs::SandboxLog;
@@ -44,8 +46,10 @@ use crate::pool::start_slots::StartSlot;
 use crate::pool::version::VersionPool;
 use crate::rules::extensions::shutdown::ShutdownReason as EndReason;
 use crate::rules::extensions::{PermitRelease, permit_release};
+use crate::rules::memory::AdmissionClass;
 use crate::rules::report::EndStatus;
 use crate::rules::sandbox::{Event, SandboxId, State, TransitionAction as Step};
+use crate::rules::slots::SlotLimit;
 use crate::runtime_api::ContainerCredentials;
 use crate::runtime_api::fault::FunctionFailure;
 use crate::runtimes::Pack;
@@ -66,6 +70,19 @@ const BOOST_US: u64 = 100_000;
 /// The time that a runtime has to exit by itself after it posted an init error.
 const INIT_ERROR_GRACE_US: u64 = 500_000;
 
+/// The memory of a shared sandbox, in MB, for which the worker buffers one more response at a time.
+/// A response has up to 6 MB.
+const MIB_PER_BODY: u32 = 32;
+
+/// The reason why a sandbox is created.
+#[derive(Debug)]
+pub(crate) struct SandboxPurpose {
+    /// The invocation within which the init phase runs.
+    pub(crate) pending: Option<Invocation>,
+    pub(crate) is_provisioned: bool,
+    pub(crate) slots: u32,
+}
+
 /// A sandbox of the worker.
 #[derive(Debug)]
 pub(crate) struct Sandbox {
@@ -74,6 +91,10 @@ pub(crate) struct Sandbox {
     /// Whether the sandbox was created for provisioned concurrency, before any invocation needed
     /// it.
     pub(crate) is_provisioned: bool,
+    /// The maximum number of concurrent invocations.
+    pub(crate) slots: u32,
+    /// The number that applies now. It changes under the sandbox's lock.
+    slot_limit: AtomicU32,
     pub(crate) launched: LaunchResources,
     pub(crate) log: SandboxLog,
     pub(crate) clock: SharedClock,
@@ -132,10 +153,10 @@ struct DeferredActions {
     pool: PoolUpdates,
     quota: bool,
     cold_start_us: Option<u64>,
-    lost: Option<Invocation>,
-    /// An invocation rejected by a sandbox that keeps running.
-    refused: Option<(Invocation, Reason)>,
-    ended: Option<(CurrentInvocation, CompletionCause)>,
+    lost: Vec<Invocation>,
+    /// The invocations rejected by a sandbox that keeps running.
+    refused: Vec<(Invocation, Reason)>,
+    ended: Vec<(CurrentInvocation, CompletionCause)>,
     /// An invocation whose response is sent now, and which completes when its extensions are done.
     responded: Option<(CurrentInvocation, CompletionCause)>,
     /// An invocation whose response was sent earlier and which has now completed, with its final
@@ -149,6 +170,9 @@ struct DeferredActions {
 #[derive(Debug, Default)]
 struct PoolUpdates {
     idle: bool,
+    /// The number of slots that have become free in a shared sandbox.
+    free_slots: usize,
+    has_new_limit: bool,
     init_failed: bool,
     remove: bool,
     /// Whether a provisioned sandbox exited while idle. Such a sandbox is not recreated
@@ -171,10 +195,16 @@ impl Sandbox {
         log: SandboxLog,
         metrics: WorkerMetrics,
         memory: MemoryCharge,
-        pending: Option<Invocation>,
-        is_provisioned: bool,
+        purpose: SandboxPurpose,
     ) -> Arc<Self> {
-        let mut inner = SandboxInner::new(memory, pending);
+        let (slots, is_provisioned) = (purpose.slots, purpose.is_provisioned);
+        let mut inner = SandboxInner::new(memory, purpose.pending);
+        if slots > 1 {
+            let limit = SlotLimit::new(slots, pool.expected_slots());
+            inner.shared = Some(Box::new(SharedState::new(limit)));
+            let bodies = slots.min(pool.memory_mib() / MIB_PER_BODY);
+            inner.body = Arc::new(Semaphore::new(bodies as usize));
+        }
         inner.times.reports.created_us = log.clock().monotonic_us();
         metrics.sandboxes.inc();
         Arc::new_cyclic(|this| Self {
@@ -182,6 +212,8 @@ impl Sandbox {
             id,
             pool,
             is_provisioned,
+            slots,
+            slot_limit: AtomicU32::new(1),
             launched: LaunchResources::default(),
             clock: Arc::clone(log.clock()),
             log,
@@ -193,6 +225,20 @@ impl Sandbox {
 
     pub(super) fn inner(&self) -> MutexGuard<'_, SandboxInner> {
         self.inner.lock()
+    }
+
+    /// Whether the sandbox has several slots.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.slots > 1
+    }
+
+    /// Makes the sandbox's task check the deadlines at `at_us`, unless it does so earlier.
+    fn check_at(&self, inner: &mut SandboxInner, at_us: u64) {
+        let times = &mut inner.times;
+        times.deadline_us = Some(times.deadline_us.map_or(at_us, |next| next.min(at_us)));
+        if times.armed_us.is_none_or(|armed| armed > at_us) {
+            self.wake.notify_one();
+        }
     }
 
     /// Returns a time limit, which is practically infinite under a debugger.
@@ -242,12 +288,20 @@ impl Sandbox {
             let _ = waiting.send(delivery);
             return Ok(receiver);
         }
-        let step = inner
-            .state
-            .on(Event::NextCalled)
-            .map_err(|_| RuntimeApiRejection::InvalidState)?;
-        inner.requests.waiting = Some(waiting);
-        if step.outcome != Step::Ready {
+        let step = inner.state.on(Event::NextCalled);
+        if step.is_err() && !inner.is_sharing() {
+            return Err(RuntimeApiRejection::InvalidState);
+        }
+        // With one slot, a new request replaces the last one, whose response may have been cut off.
+        let polls = &mut inner.requests.waiting;
+        polls.retain(|poll| self.is_shared() && !poll.is_closed());
+        polls.push_back(waiting);
+
+        if inner.is_sharing() {
+            self.dispatch(&mut inner, now, &mut todo);
+        } else if let Ok(step) = step
+            && step.outcome != Step::Ready
+        {
             inner.state = step.next;
         } else if inner.snap_start.is_template() {
             self.on_template_runtime_ready(&mut inner);
@@ -264,7 +318,7 @@ impl Sandbox {
         self.resume(inner);
         let before = inner.state;
         // An init phase that ran within an invocation is a part of that invocation.
-        let is_within = before == State::Starting && inner.requests.pending.is_some();
+        let is_within = before == State::Starting && !inner.requests.pending.is_empty();
         let taken_us = if is_within {
             inner.times.started_us
         } else {
@@ -299,11 +353,16 @@ impl Sandbox {
             todo.permit = inner.requests.at_work.take();
             todo.pool.idle = todo.permit.is_some();
         }
+        if self.is_shared() {
+            self.log.begin_tail(false);
+        }
         if let Some(invocation) = inner.take_first() {
             todo.pool.idle = false;
             self.deliver(inner, invocation, taken_us, now, todo);
         }
-        if inner.state == State::Idle {
+        if inner.is_sharing() {
+            self.dispatch(inner, now, todo);
+        } else if inner.state == State::Idle {
             self.freeze_soon(inner, now);
         }
     }
@@ -313,13 +372,14 @@ impl Sandbox {
         let mut todo = DeferredActions::default();
         let mut inner = self.inner();
         match inner.state {
+            _ if inner.is_sharing() => self.enqueue(&mut inner, invocation, &mut todo),
             State::Idle => {
                 let now = self.clock.monotonic_us();
                 self.deliver(&mut inner, invocation, now, now, &mut todo);
             }
             // The runtime is about to call `GET /next` again.
-            State::Finishing if inner.requests.pending.is_none() => {
-                inner.requests.pending = Some(invocation);
+            State::Finishing if inner.requests.pending.is_empty() => {
+                inner.requests.pending.push_back(invocation);
                 if inner.finishing.on_waited_for() {
                     self.wake.notify_one();
                 }
@@ -334,9 +394,51 @@ impl Sandbox {
         Ok(())
     }
 
-    /// Sends the event, and changes the state from Idle to Busy. The state `Bound` lasts only
-    /// within this function. The invocation's time counts from `taken_us`. If the invocation may
-    /// not start any more, the sandbox stays idle.
+    /// Returns an invocation if it may start, which needs a valid permit and memory.
+    fn admit(
+        &self,
+        inner: &mut SandboxInner,
+        invocation: Invocation,
+        taken_us: u64,
+        todo: &mut DeferredActions,
+    ) -> Option<Invocation> {
+        let permit = invocation.permit.as_ref();
+        if permit.is_some_and(|permit| !permit.may_begin(taken_us)) {
+            todo.refused.push((invocation, Reason::Fenced));
+            return None;
+        }
+        // A sandbox that is running anyway need not leave room for synchronous invocations.
+        let is_busy = inner.state == State::Busy;
+        let class = if is_busy {
+            AdmissionClass::Synchronous
+        } else {
+            invocation.class
+        };
+        let Some(charge) = &mut inner.memory else {
+            return Some(invocation);
+        };
+        if charge.on_invocation(class).is_ok() {
+            return Some(invocation);
+        }
+
+        // The sandbox makes room for others. The gateway tries another one, or throttles.
+        if is_busy {
+            todo.refused.push((invocation, Reason::NoSandbox));
+            self.close(inner, todo);
+        } else {
+            charge.on_stopped();
+            inner.state = step(inner.state, Event::Kill);
+            todo.kill = Some(EndReason::Spindown);
+            todo.pool.remove = true;
+            todo.lost.push(invocation);
+            todo.lost.append(&mut inner.take_undelivered());
+        }
+        None
+    }
+
+    /// Sends the event, and changes the state to Busy. The state `Bound` lasts only within this
+    /// function. The invocation's time counts from `taken_us`. If the invocation may not start any
+    /// more, the state stays.
     fn deliver(
         &self,
         inner: &mut SandboxInner,
@@ -345,29 +447,20 @@ impl Sandbox {
         now: u64,
         todo: &mut DeferredActions,
     ) {
-        let permit = invocation.permit.as_ref();
-        if permit.is_some_and(|permit| !permit.may_begin(taken_us)) {
-            todo.refused = Some((invocation, Reason::Fenced));
+        let Some(mut invocation) = self.admit(inner, invocation, taken_us, todo) else {
             return;
-        }
-        if let Some(charge) = &mut inner.memory
-            && charge.on_invocation(invocation.class).is_err()
-        {
-            // The sandbox makes room for others. The gateway tries another one, or throttles.
-            charge.on_stopped();
-            inner.state = step(inner.state, Event::Kill);
-            todo.kill = Some(EndReason::Spindown);
-            todo.pool.remove = true;
-            todo.lost = Some(invocation);
-            return;
-        }
-        let deadline = taken_us + self.unless_debugged(self.pool.timeout_us());
+        };
+        let deadline = taken_us + self.unless_debugged(self.pool.timeout_us_for(invocation.class));
         let left_ms = deadline.saturating_sub(now) / 1_000;
         let is_thawed = self.thaw(inner);
-        let delivery = invocation.delivery(self.clock.unix_ms() + left_ms);
-        // Start a new log tail, except for a sandbox's first invocation, whose tail must include
-        // the output of the init phase.
-        if inner.times.init_us.is_none() && taken_us == now {
+        let share = inner.begin_share(taken_us, now);
+        let mut delivery = invocation.delivery(self.clock.unix_ms() + left_ms);
+        delivery.invocation_id = share.map(|share| share.invocation_id);
+
+        // The tail of an unshared sandbox's first invocation includes the output of the init phase.
+        if self.is_shared() && invocation.log_tail {
+            self.log.begin_request_tail(&invocation.request_id);
+        } else if !self.is_shared() && inner.times.init_us.is_none() && taken_us == now {
             self.log.begin_tail(invocation.log_tail);
         }
         let version = invocation.version.version.to_string();
@@ -376,29 +469,41 @@ impl Sandbox {
         if inner.ext.is_some() {
             self.send_invoke(inner, &delivery, &version);
         }
-        inner.state = step(inner.state, Event::Bind);
-        let sent = inner
-            .requests
-            .waiting
-            .take()
-            .is_some_and(|w| is_thawed && w.send(delivery).is_ok());
-        if !sent {
-            // The event could not be delivered: the connection of the waiting `GET /next` was
-            // closed, and the runtime's thread has exited with it.
-            inner.state = step(inner.state, Event::Kill);
+
+        // A request whose connection was closed has lost its thread or process.
+        let mut unsent = Some(delivery);
+        while is_thawed
+            && let Some(delivery) = unsent.take_if(|_| !inner.requests.waiting.is_empty())
+            && let Some(poll) = inner.requests.waiting.pop_front()
+        {
+            unsent = poll.send(delivery).err();
+        }
+        if unsent.is_some() && self.is_shared() {
+            return inner.requests.pending.push_front(invocation);
+        } else if unsent.is_some() {
+            inner.state = step(step(inner.state, Event::Bind), Event::Kill);
             todo.kill = Some(EndReason::Failure);
-            todo.lost = Some(invocation);
-            return;
+            return todo.lost.push(invocation);
         }
-        inner.state = step(inner.state, Event::Taken);
-        inner.times.deadline_us = Some(deadline);
-        if inner.times.armed_us.is_none_or(|armed| armed > deadline) {
-            self.wake.notify_one();
+
+        if inner.state == State::Idle {
+            inner.state = step(step(inner.state, Event::Bind), Event::Taken);
         }
-        inner.requests.current = Some(CurrentInvocation {
+        self.check_at(inner, deadline);
+        let mut earlier_paused_us = inner.pause.on_invocation(taken_us < now);
+        if self.is_shared() {
+            // The event is never delivered again, and may arrive during a pause.
+            invocation.payload = bytes::Bytes::new();
+            if taken_us == now {
+                earlier_paused_us = inner.pause.total_us(now);
+            }
+        }
+        inner.requests.running.push(CurrentInvocation {
             invocation,
             taken_us,
-            earlier_paused_us: inner.pause.on_invocation(taken_us < now),
+            deadline_us: deadline,
+            share,
+            earlier_paused_us,
         });
     }
 
@@ -417,22 +522,28 @@ impl Sandbox {
             }
             PostedResult::Error(_) => Event::Error,
         };
-        let is_current =
-            |current: &mut CurrentInvocation| current.invocation.request_id == request_id;
-        let Some(mut current) = inner.requests.current.take_if(is_current) else {
-            return Err(inner.unexpected_response_rejection(request_id));
+        let Some(index) = inner.requests.position(request_id) else {
+            return Err(self.reject_response(inner, request_id));
         };
         let Ok(transition) = inner.state.on(event) else {
-            inner.requests.current = Some(current);
             return Err(RuntimeApiRejection::InvalidState);
         };
+        let mut current = inner.take_running(index, now);
+        todo.quota = inner.times.boost_until_us.take().is_some();
+        if self.is_shared() {
+            self.on_slot_response(&mut inner, &mut todo);
+            todo.ended.push((current, CompletionCause::Posted(posted)));
+            drop(inner);
+            self.perform(todo);
+            return Ok(());
+        }
+
         inner.state = transition.next;
         self.resume(&mut inner);
         inner
             .requests
             .responded
             .clone_from(&current.invocation.request_id);
-        todo.quota = inner.times.boost_until_us.take().is_some();
         let deadline = inner
             .times
             .deadline_us
@@ -452,7 +563,7 @@ impl Sandbox {
             };
             todo.pool.idle = inner.requests.at_work.is_none();
             self.log.begin_end_lines();
-            todo.ended = Some((current, CompletionCause::Posted(posted)));
+            todo.ended.push((current, CompletionCause::Posted(posted)));
         }
         drop(inner);
         self.perform(todo);
@@ -477,7 +588,7 @@ impl Sandbox {
         if let Some(reason) = todo.kill {
             // Finish the invocation before terminating the sandbox, so that extensions learn of the
             // two events in that order.
-            if let Some((current, ending)) = todo.ended.take() {
+            for (current, ending) in todo.ended.drain(..) {
                 self.finish(current, ending);
             }
             self.terminate(reason);
@@ -502,10 +613,14 @@ impl Sandbox {
         } else if todo.pool.idle {
             self.pool.on_idle(self.id);
         }
-        if let Some((invocation, reason)) = todo.refused {
+        if todo.pool.has_new_limit {
+            self.pool.on_slot_limit(self.id);
+        }
+        (0..todo.pool.free_slots).for_each(|_| self.pool.on_idle(self.id));
+        for (invocation, reason) in todo.refused {
             self.reject(invocation, reason);
         }
-        if let Some(invocation) = todo.lost {
+        for invocation in todo.lost {
             // After a failed init phase, the invocation goes to the next free sandbox.
             let reason = if todo.pool.init_failed {
                 Reason::NoSandbox
@@ -514,7 +629,7 @@ impl Sandbox {
             };
             self.reject(invocation, reason);
         }
-        if let Some((current, ending)) = todo.ended {
+        for (current, ending) in todo.ended {
             self.finish(current, ending);
         }
         if let Some((current, ending)) = todo.responded {

@@ -2,12 +2,12 @@
 //! which of them serves an invocation. This module adds the sandboxes themselves and the lock.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use hearth_core::function::FunctionVersion;
 use hearth_core::ids::{MonotonicMs, VersionKey};
-use hearth_core::limits::MEMORY_PER_VCPU_MIB;
+use hearth_core::sharing::SandboxSize;
 use parking_lot::{Mutex, MutexGuard};
 use sha2::{Digest as _, Sha256};
 
@@ -19,7 +19,7 @@ use crate::pool::memory::VersionMemory;
 use crate::pool::provisioned::{INIT_FAILURE, NOT_STARTED, ProvisioningState};
 use crate::pool::recent::ChangePosition;
 use crate::pool::sandbox::Sandbox;
-use crate::rules::memory::{EvictionCandidate, EvictionTier};
+use crate::rules::memory::{AdmissionClass, EvictionCandidate, EvictionTier};
 use crate::rules::pool::{PoolCounts, ProvisionedCounts, SandboxChoice, WarmPool, is_soon_idle};
 use crate::rules::sandbox::SandboxId;
 use crate::rules::scaling::is_memory_ample;
@@ -31,6 +31,11 @@ use crate::rules::telemetry::runtime::RuntimeVersion;
 pub(crate) struct VersionPool {
     pub(crate) key: VersionKey,
     pub(crate) version: Arc<FunctionVersion>,
+    pub(crate) size: SandboxSize,
+    /// The number of slots that a new sandbox will probably have.
+    expected_slots: AtomicU32,
+    /// The timeout of a synchronous invocation.
+    sync_timeout_s: u32,
     /// The runtime's version. `None` for an image.
     pub(crate) runtime: Option<RuntimeVersion>,
     pub(crate) log: Arc<VersionLog>,
@@ -87,7 +92,11 @@ impl VersionPool {
         region: &str,
         shared: SharedPoolState,
     ) -> Arc<Self> {
+        let size = version.config.sandbox_size();
         Arc::new_cyclic(|this| Self {
+            size,
+            expected_slots: AtomicU32::new(size.slots),
+            sync_timeout_s: version.config.sync_timeout_s(),
             log: Arc::new(VersionLog::new(key.to_string())),
             memory: shared.memory.register(&key, version.config.memory_mib),
             key,
@@ -119,6 +128,28 @@ impl VersionPool {
         u64::from(self.version.config.timeout_s) * 1_000_000
     }
 
+    /// Returns the timeout of an invocation.
+    pub(crate) fn timeout_us_for(&self, class: AdmissionClass) -> u64 {
+        match class {
+            AdmissionClass::Synchronous => u64::from(self.sync_timeout_s) * 1_000_000,
+            AdmissionClass::Asynchronous | AdmissionClass::Provisioned => self.timeout_us(),
+        }
+    }
+
+    /// Whether the version's sandboxes may have several slots.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.size.slots > 1
+    }
+
+    /// Returns the number of slots that a new sandbox will probably have.
+    pub(crate) fn expected_slots(&self) -> u32 {
+        self.expected_slots.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn expect_slots(&self, slots: u32) {
+        self.expected_slots.store(slots, Ordering::Relaxed);
+    }
+
     /// Returns the function's memory.
     pub(crate) fn memory_mib(&self) -> u32 {
         self.version.config.memory_mib
@@ -129,9 +160,9 @@ impl VersionPool {
         u32::try_from(self.memory.estimate_mib()).expect("an estimate is at most the limit")
     }
 
-    /// Returns the function's CPU share: "At 1,769 MB, a function has the equivalent of one vCPU."
+    /// Returns the function's CPU share, in thousandths of a CPU.
     pub(crate) fn cpu_millis(&self) -> u32 {
-        (self.memory_mib() * 1_000).div_ceil(MEMORY_PER_VCPU_MIB)
+        self.size.cpu_millis
     }
 
     pub(crate) fn add(&self, sandbox: Arc<Sandbox>) {
@@ -164,7 +195,8 @@ impl VersionPool {
     /// soon, it is reported as free now, so that the waiting invocation is sent to it.
     pub(super) fn on_program_started(&self, id: SandboxId, others: usize) {
         let mut inner = self.inner.lock();
-        if !is_soon_idle(inner.history.last_us(), others) {
+        // Only a starting sandbox tells the gateways that more than one slot is to come.
+        if self.is_shared() || !is_soon_idle(inner.history.last_us(), others) {
             return;
         }
         let starting = inner.warm.counts().starting;
@@ -179,7 +211,7 @@ impl VersionPool {
         self.shared.changes.notify_urgent();
     }
 
-    /// Records that a sandbox waits for its next event.
+    /// Records that an invocation has left its slot.
     pub(crate) fn on_idle(&self, id: SandboxId) {
         self.fall_idle(id, self.inner.lock());
     }
@@ -209,7 +241,38 @@ impl VersionPool {
         }
     }
 
+    /// Applies a sandbox's new limit of invocations.
+    pub(super) fn on_slot_limit(&self, id: SandboxId) {
+        let mut inner = self.inner.lock();
+        self.update_slots(id, &mut inner);
+        drop(inner);
+        self.shared.changes.notify_urgent();
+    }
+
+    /// Reads the limit under the pool's lock, so that an older value never replaces a newer one.
+    fn update_slots(&self, id: SandboxId, inner: &mut Inner) {
+        if let Some(sandbox) = inner.sandboxes.get(&id) {
+            let is_open = !sandbox.is_retired(self.now());
+            let limit = if is_open { sandbox.slot_limit() } else { 0 };
+            inner.warm.set_slots(id, limit);
+        }
+        self.touch(inner);
+    }
+
+    /// Adapts the limits of shared sandboxes to their CPU and memory. Called once a second.
+    pub(super) fn adapt_slots(&self, has_free_cpu: bool) {
+        for sandbox in self.sandboxes() {
+            sandbox.adapt_slots(has_free_cpu);
+            if sandbox.is_retired(self.now()) {
+                self.on_slot_limit(sandbox.id);
+            }
+        }
+    }
+
     fn fall_idle(&self, id: SandboxId, mut inner: MutexGuard<'_, Inner>) {
+        if inner.warm.free_slot(id) {
+            return self.update_slots(id, &mut inner);
+        }
         let now = self.now();
         let starting = inner.warm.counts().starting;
         // A sandbox that was removed in the meantime stays removed.
@@ -217,6 +280,9 @@ impl VersionPool {
         let retired = match is_over {
             Some(false) => {
                 inner.warm.on_idle(id, now);
+                if self.is_shared() {
+                    self.update_slots(id, &mut inner);
+                }
                 None
             }
             Some(true) => {
@@ -243,6 +309,8 @@ impl VersionPool {
     }
 
     pub(crate) fn on_init_failed(&self, id: SandboxId) {
+        // Each failed sandbox reports its error to one invocation.
+        self.expect_slots(1);
         let now = self.now();
         let mut inner = self.inner.lock();
         if inner.warm.is_kept(id) {
@@ -304,25 +372,28 @@ impl VersionPool {
         taken.unwrap_or(AcquiredSandbox::Nothing)
     }
 
-    /// Returns the number of free sandboxes, including those kept for their init error.
+    /// Returns the number of free slots, including those of sandboxes kept for their init error.
     pub(crate) fn free_count(&self) -> u32 {
         free(&self.inner.lock().warm)
     }
 
-    /// Returns the counts for load reports. `idle` is the value of [`VersionPool::free_count`].
-    pub(crate) fn counts(&self) -> PoolCounts {
-        let inner = self.inner.lock();
-        PoolCounts {
-            idle: free(&inner.warm),
-            ..inner.warm.counts()
-        }
+    /// Returns the counts for load reports, and the number of sandboxes. `idle` is the value of
+    /// [`VersionPool::free_count`], and `busy` counts slots too.
+    pub(crate) fn counts(&self) -> (PoolCounts, u32) {
+        let warm = &self.inner.lock().warm;
+        let counts = PoolCounts {
+            idle: free(warm),
+            busy: warm.occupied(),
+            ..warm.counts()
+        };
+        (counts, u32::try_from(warm.len()).unwrap_or(u32::MAX))
     }
 
-    /// Returns the number of busy sandboxes, for CloudWatch.
+    /// Returns the number of running invocations, for CloudWatch.
     pub(crate) fn concurrency(&self, has_provisioned: bool) -> ConcurrencySample {
         let inner = self.inner.lock();
         ConcurrencySample {
-            busy: inner.warm.counts().busy,
+            busy: inner.warm.occupied(),
             provisioned_busy: inner.warm.busy_kept(),
             provisioned_ready: inner.warm.kept().ready,
             has_provisioned,
@@ -493,6 +564,7 @@ impl VersionPool {
             if sandbox.launched.is_debugged.load(Ordering::Relaxed) {
                 sandbox.stop();
             } else {
+                self.on_slot_limit(sandbox.id);
                 self.evict(sandbox.id);
             }
         }

@@ -8,6 +8,18 @@ pub(crate) fn billed_ms(duration_us: u64) -> u64 {
     duration_us.div_ceil(1_000)
 }
 
+/// Returns the billed milliseconds of an invocation and the init phase before it. In a shared sandbox,
+/// its share of the busy time takes the place of its duration.
+///
+/// "Effective August 1, 2025, AWS will standardize billing for the initialization (INIT) phase across
+/// all Lambda function configurations" (AWS Compute Blog).
+pub(crate) fn invocation_billed_ms(duration_us: u64, init_us: u64, share_ms: Option<u64>) -> u64 {
+    match share_ms {
+        Some(ms) => ms + init_us.div_ceil(1_000),
+        None => billed_ms(duration_us.saturating_add(init_us)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

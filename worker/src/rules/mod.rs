@@ -14,5 +14,6 @@ pub(crate) mod sandbox;
 pub(crate) mod scaling;
 pub(crate) mod scratch;
 pub(crate) mod scratch_ceiling;
+pub(crate) mod slots;
 pub(crate) mod starts;
 pub(crate) mod telemetry;

@@ -2,7 +2,7 @@
 //! invocation, and the sandboxes to evict. The states of a single sandbox are in `sandbox`. Permits
 //! are a separate matter, in `permits`.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use hearth_core::ids::MonotonicMs;
 
@@ -92,6 +92,22 @@ pub(crate) struct WarmPool {
     /// The provisioned concurrency sandboxes, which are never evicted. Each is also in one of the
     /// five sets.
     kept: BTreeSet<SandboxId>,
+    /// The idle and busy sandboxes that may have more than one invocation.
+    shared: BTreeMap<SandboxId, Slots>,
+}
+
+/// The slots of a sandbox. The sets of the pool account for its first one.
+#[derive(Clone, Copy, Debug, Default)]
+struct Slots {
+    limit: u32,
+    /// The number of invocations besides the first.
+    others: u32,
+}
+
+impl Slots {
+    fn spare(self) -> u32 {
+        self.limit.saturating_sub(1 + self.others)
+    }
 }
 
 impl WarmPool {
@@ -119,6 +135,26 @@ impl WarmPool {
     pub(crate) fn on_idle(&mut self, id: SandboxId, now: MonotonicMs) {
         self.take_out(id);
         self.idle.push_back((now, id));
+    }
+
+    /// Sets the number of invocations that an idle or busy sandbox accepts. Those that it has stay.
+    pub(crate) fn set_slots(&mut self, id: SandboxId, limit: u32) {
+        if limit > 1 && (self.is_busy(id) || self.idle().any(|idle| idle == id)) {
+            self.shared.entry(id).or_default().limit = limit;
+        } else if let Some(slots) = self.shared.get_mut(&id) {
+            slots.limit = limit;
+        }
+    }
+
+    /// Frees one slot of a sandbox that has several invocations. Returns false for any other sandbox.
+    pub(crate) fn free_slot(&mut self, id: SandboxId) -> bool {
+        let slots = self.shared.get_mut(&id).filter(|slots| slots.others > 0);
+        slots.map(|slots| slots.others -= 1).is_some()
+    }
+
+    /// Returns the number of occupied slots.
+    pub(crate) fn occupied(&self) -> u32 {
+        self.counts().busy + self.shared.values().map(|slots| slots.others).sum::<u32>()
     }
 
     /// Whether the sandbox is assigned to an invocation.
@@ -179,6 +215,7 @@ impl WarmPool {
     /// Removes a sandbox that is stopped or stopping. Returns whether the pool had it.
     pub(crate) fn remove(&mut self, id: SandboxId) -> bool {
         let kept = self.kept.remove(&id);
+        self.shared.remove(&id);
         let removed = self.take_out(id);
         debug_assert!(removed || !kept, "what is kept is in the pool");
         removed
@@ -196,8 +233,10 @@ impl WarmPool {
         self.len() < before
     }
 
-    fn len(&self) -> usize {
-        self.free() + self.starting.len() + self.busy.len()
+    /// Returns the number of sandboxes.
+    pub(crate) fn len(&self) -> usize {
+        let unused = self.idle.len() + self.failed.len() + self.soon.len();
+        unused + self.starting.len() + self.busy.len()
     }
 
     /// Returns the sandboxes that wait for an event.
@@ -210,7 +249,15 @@ impl WarmPool {
     /// there is no warm sandbox, the oldest one with a failed init phase comes next, and then one
     /// that will soon be ready. An invocation with a provisioned concurrency permit gets a
     /// provisioned sandbox if possible, and any other invocation avoids those if possible.
+    ///
+    /// A busy sandbox with a free slot comes before all these, the oldest first.
     pub(crate) fn take(&mut self, provisioned: bool) -> SandboxChoice {
+        for (id, slots) in &mut self.shared {
+            if slots.spare() > 0 && self.busy.contains(id) {
+                slots.others += 1;
+                return SandboxChoice::Warm(*id);
+            }
+        }
         let preferred = self.idle.iter().rposition(|(_, id)| {
             // If there are no provisioned sandboxes, the most recently used sandbox matches at
             // once.
@@ -255,13 +302,15 @@ impl WarmPool {
                 !is_over
             });
         }
+        self.shared.retain(|id, _| !expired.contains(id));
         expired
     }
 
-    /// Returns the number of free sandboxes. It includes sandboxes with a failed init phase that
+    /// Returns the number of free slots. It includes sandboxes with a failed init phase that
     /// wait for an invocation, and sandboxes that will soon be ready.
     pub(crate) fn free(&self) -> usize {
-        self.idle.len() + self.failed.len() + self.soon.len()
+        let spare: u32 = self.shared.values().map(|slots| slots.spare()).sum();
+        self.idle.len() + self.failed.len() + self.soon.len() + spare as usize
     }
 
     /// Returns the sandboxes that could be evicted, each with the time when it became idle.
@@ -441,5 +490,38 @@ mod tests {
         assert_eq!(expired, [id(1), id(2), id(5)]);
         assert_eq!(pool.expire(MonotonicMs(1_002), keep(2, 100)), []);
         assert_eq!(pool.expire(MonotonicMs(1_003), keep(2, 100)), [id(3)]);
+    }
+
+    #[test]
+    fn the_oldest_busy_sandbox_is_filled_before_an_idle_one_is_used() {
+        let (mut pool, [a, b]) = (WarmPool::default(), [1, 2].map(SandboxId));
+        for id in [b, a] {
+            pool.on_idle(id, MonotonicMs(0));
+            pool.set_slots(id, 3);
+        }
+        assert_eq!((pool.free(), pool.len()), (6, 2));
+        let taken = [(); 4].map(|()| pool.take(false));
+        assert_eq!(taken, [a, a, a, b].map(SandboxChoice::Warm));
+        assert_eq!((pool.free(), pool.occupied()), (2, 4));
+
+        assert!(pool.free_slot(a));
+        assert_eq!(pool.take(false), SandboxChoice::Warm(a));
+        assert!(!pool.free_slot(b), "its last invocation makes it idle");
+        pool.remove(b);
+        pool.set_slots(b, 3);
+        assert_eq!((pool.free(), pool.occupied()), (0, 3));
+    }
+
+    #[test]
+    fn a_sandbox_above_its_limit_keeps_its_invocations_and_gets_no_more() {
+        let (mut pool, id) = (WarmPool::default(), SandboxId(1));
+        pool.on_idle(id, MonotonicMs(0));
+        pool.set_slots(id, 8);
+        (0..4).for_each(|_| _ = pool.take(false));
+        pool.set_slots(id, 3);
+        let free = [(); 3].map(|()| (pool.free_slot(id), pool.free()));
+        assert_eq!(free, [(true, 0), (true, 1), (true, 2)]);
+        pool.set_slots(id, 0);
+        assert_eq!(pool.take(false), SandboxChoice::Nothing);
     }
 }

@@ -8,7 +8,7 @@ use std::fmt;
 use hearth_core::limits::LOG_TAIL_BYTES;
 use hearth_records::TraceHeader;
 
-use crate::rules::metering::billed_ms;
+use crate::rules::metering::{billed_ms, invocation_billed_ms};
 
 /// A duration in microseconds, printed as AWS prints milliseconds: two decimals, rounded half up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +61,8 @@ pub(crate) struct Report<'a> {
     pub(crate) request_id: &'a str,
     /// The time for which the function processed the event, in microseconds.
     pub(crate) duration_us: u64,
+    /// The invocation's part of a shared sandbox's busy time, in milliseconds.
+    pub(crate) share_ms: Option<u64>,
     /// Configured memory, MB.
     pub(crate) memory_mib: u32,
     /// Peak memory use of the sandbox so far, MB.
@@ -74,11 +76,9 @@ pub(crate) struct Report<'a> {
 }
 
 impl Report<'_> {
-    /// Returns the billed time, microseconds. "Effective August 1, 2025, AWS will standardize
-    /// billing for the initialization (INIT) phase across all Lambda function configurations" (AWS
-    /// Compute Blog).
-    pub(crate) fn billed_us(&self) -> u64 {
-        self.duration_us.saturating_add(self.init_us.unwrap_or(0))
+    /// Returns the billed time, milliseconds.
+    pub(crate) fn billed_ms(&self) -> u64 {
+        invocation_billed_ms(self.duration_us, self.init_us.unwrap_or(0), self.share_ms)
     }
 
     /// Returns the REPORT line, and after it the XRAY line if the trace header is sampled.
@@ -109,7 +109,7 @@ impl Report<'_> {
             "REPORT RequestId: {}\tDuration: {} ms\tBilled Duration: {} ms\tMemory Size: {} MB\tMax Memory Used: {} MB",
             self.request_id,
             DisplayMillis(self.duration_us),
-            billed_ms(self.billed_us()),
+            self.billed_ms(),
             self.memory_mib,
             self.max_memory_used_mib,
         );
@@ -166,6 +166,7 @@ pub(crate) enum InitializationType {
     OnDemand,
     ProvisionedConcurrency,
     SnapStart,
+    ManagedInstances,
 }
 
 impl InitializationType {
@@ -174,6 +175,7 @@ impl InitializationType {
             Self::OnDemand => "on-demand",
             Self::ProvisionedConcurrency => "provisioned-concurrency",
             Self::SnapStart => "snap-start",
+            Self::ManagedInstances => "lambda-managed-instances",
         }
     }
 }
@@ -245,6 +247,7 @@ mod tests {
 
     fn report(status: EndStatus, init_us: Option<u64>) -> String {
         let report = Report {
+            share_ms: None,
             request_id: ID,
             duration_us: 1_234,
             memory_mib: 128,

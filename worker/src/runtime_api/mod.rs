@@ -22,6 +22,8 @@ use crate::sandbox::driver::RuntimeApiListener;
 /// or two connections, and so does each of ten extensions. A hostile function must not exhaust the
 /// worker.
 const CONNECTIONS_MAX: usize = 32;
+/// The further connections for each further slot: one for a request, and one for a response.
+const CONNECTIONS_PER_SLOT: usize = 2;
 
 /// Serves until the listener closes. Dropping the future closes the connections.
 pub(crate) async fn serve(
@@ -29,7 +31,12 @@ pub(crate) async fn serve(
     sandbox: WeakSandbox,
     random: SharedRandom,
 ) {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let slots = sandbox.upgrade().map_or(1, |one| one.slots as usize);
+    let permits = Arc::new(Semaphore::new(
+        CONNECTIONS_MAX + CONNECTIONS_PER_SLOT * (slots - 1),
+    ));
+    // Only the usual number of connections may send large heads, which take the worker's memory.
+    let large_heads = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
@@ -40,9 +47,10 @@ pub(crate) async fn serve(
         match listener.accept_with_port().await {
             Ok((stream, port)) => {
                 let (sandbox, random) = (sandbox.clone(), Arc::clone(&random));
+                let large_head = Arc::clone(&large_heads).try_acquire_owned();
                 connections.spawn(async move {
-                    let _permit = permit;
-                    serve::connection(stream, port, sandbox, random).await;
+                    serve::connection(stream, port, large_head.is_ok(), sandbox, random).await;
+                    drop((large_head, permit));
                 });
             }
             Err(error) => {

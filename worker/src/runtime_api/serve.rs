@@ -33,7 +33,9 @@ const DISCARD_MAX_BYTES: usize = 64 << 20;
 
 /// The maximum size of a request head, in bytes. AWS's clients send the cause of an error, which is
 /// for X-Ray, in a header of up to 1 MiB.
-const HEAD_MAX_BYTES: usize = (1 << 20) + (64 << 10);
+const HEAD_MAX_BYTES: usize = (1 << 20) + SMALL_HEAD_MAX_BYTES;
+/// The same for the many further connections of a shared sandbox.
+const SMALL_HEAD_MAX_BYTES: usize = 64 << 10;
 
 /// The maximum size of a document posted to `/init/error`, in bytes.
 const INIT_ERROR_MAX_BYTES: usize = 256 * 1024;
@@ -49,6 +51,7 @@ const BODY_WAIT: Duration = Duration::from_millis(200);
 const BROKEN_WAIT: Duration = Duration::from_secs(1);
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("lambda-runtime-aws-request-id");
+const INVOCATION_ID: HeaderName = HeaderName::from_static("lambda-runtime-invocation-id");
 const DEADLINE_MS: HeaderName = HeaderName::from_static("lambda-runtime-deadline-ms");
 const INVOKED_ARN: HeaderName = HeaderName::from_static("lambda-runtime-invoked-function-arn");
 const TRACE_ID: HeaderName = HeaderName::from_static("lambda-runtime-trace-id");
@@ -64,6 +67,7 @@ pub(super) type HttpResponse = Response<Full<Bytes>>;
 pub(super) async fn connection(
     stream: Box<dyn RuntimeApiStream>,
     port: Option<u16>,
+    allows_large_heads: bool,
     sandbox: WeakSandbox,
     random: SharedRandom,
 ) {
@@ -80,7 +84,12 @@ pub(super) async fn connection(
     let mut http = hyper::server::conn::http1::Builder::new();
     // Header names are written as AWS writes them: a `bootstrap` that is a shell script may look
     // for them with `grep`.
-    http.title_case_headers(true).max_buf_size(HEAD_MAX_BYTES);
+    http.title_case_headers(true);
+    http.max_buf_size(if allows_large_heads {
+        HEAD_MAX_BYTES
+    } else {
+        SMALL_HEAD_MAX_BYTES
+    });
     let served = http.serve_connection(TokioIo::new(stream), service).await;
     if let Err(error) = served {
         debug!(%error, "a runtime api connection closed");
@@ -106,6 +115,11 @@ async fn respond(
         (Some("invocation"), Some("next"), None, None) if head.method == Method::GET => {
             next(sandbox).await
         }
+        (Some("invocation"), Some(id), Some("response" | "error"), None)
+            if is_other_attempt(sandbox, id, &head.headers) =>
+        {
+            Box::pin(reject_body(body, RuntimeApiRejection::InvokeTimeout)).await
+        }
         (Some("invocation"), Some(id), Some("response"), None) if head.method == Method::POST => {
             response(sandbox, id, &head.headers, body).await
         }
@@ -126,6 +140,14 @@ async fn respond(
         | (Some("init"), Some("error"), None, None) => status(StatusCode::METHOD_NOT_ALLOWED),
         _ => not_found(),
     }
+}
+
+/// Whether a response echoes the invocation id of an earlier attempt of its request.
+fn is_other_attempt(sandbox: &WeakSandbox, id: &str, headers: &HeaderMap) -> bool {
+    headers.get(&INVOCATION_ID).is_some_and(|attempt| {
+        let sandbox = sandbox.upgrade();
+        sandbox.is_some_and(|sandbox| sandbox.is_other_attempt(id, attempt.as_bytes()))
+    })
 }
 
 /// Handles `GET /invocation/next`: "Runtime sends this HTTP request when it's ready to receive and
@@ -162,6 +184,9 @@ fn event(delivery: RuntimeEvent) -> HttpResponse {
     // header is missing.
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(DEADLINE_MS, delivery.deadline_unix_ms.into());
+    if let Some(id) = delivery.invocation_id {
+        headers.insert(INVOCATION_ID, id.into());
+    }
     let mut put = |name: HeaderName, text: String| {
         // Harmless: Text with control characters cannot be sent in any header.
         if !text.is_empty()
@@ -265,7 +290,12 @@ async fn hold_body(
     }
     // The future is boxed, because few responses wait and its size would otherwise be added to the
     // future of every response.
-    let waited = Box::pin(tokio::time::timeout(BODY_WAIT, semaphore.acquire_owned())).await;
+    let limit = match sandbox.upgrade()? {
+        // In a shared sandbox, the other bodies are those of other invocations.
+        shared if shared.is_shared() => Duration::from_micros(shared.pool.timeout_us()),
+        _ => BODY_WAIT,
+    };
+    let waited = Box::pin(tokio::time::timeout(limit, semaphore.acquire_owned())).await;
     let Ok(Ok(hold)) = waited else {
         return Some(Err(RuntimeApiRejection::InvalidState));
     };
@@ -284,13 +314,16 @@ async fn read_response(
 ) -> Result<(BodyReadResult, BodyPermit), HttpResponse> {
     match hold_body(sandbox, id).await {
         Some(Ok(hold)) => Ok((read(body, SYNC_RESPONSE_MAX_BYTES).await, hold)),
-        Some(Err(rejection)) => match read(body, 0).await {
-            BodyReadResult::Whole(..) | BodyReadResult::TooLarge => {
-                Err(rejection_response(rejection))
-            }
-            BodyReadResult::Broken => Err(truncated()),
-        },
+        Some(Err(rejection)) => Err(Box::pin(reject_body(body, rejection)).await),
         None => Err(gone()),
+    }
+}
+
+/// Discards a body, so that the runtime gets the rejection and not a connection reset.
+async fn reject_body(body: Incoming, rejection: RuntimeApiRejection) -> HttpResponse {
+    match read(body, 0).await {
+        BodyReadResult::Whole(..) | BodyReadResult::TooLarge => rejection_response(rejection),
+        BodyReadResult::Broken => truncated(),
     }
 }
 
@@ -521,6 +554,11 @@ pub(super) fn rejection_response(rejection: RuntimeApiRejection) -> HttpResponse
             StatusCode::BAD_REQUEST,
             "InvalidRequestID",
             "Invalid request ID".to_owned(),
+        ),
+        RuntimeApiRejection::InvokeTimeout => document(
+            StatusCode::GONE,
+            "InvokeTimeout",
+            "The invocation has timed out".to_owned(),
         ),
     }
 }

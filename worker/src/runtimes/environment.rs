@@ -144,8 +144,8 @@ pub(crate) fn environment(
     let version = inputs.key.version.to_string();
     let mut env = origin.overridable_variables();
     let mut put = |name: &str, value: &str| drop(env.insert(name.to_owned(), value.to_owned()));
-    for (name, value) in config.environment.iter().flatten() {
-        put(name, value);
+    for (name, value) in configured_variables(config, inputs.initialization) {
+        put(&name, &value);
     }
     // A function with a container image has no handler in its configuration, because the image
     // defines it.
@@ -222,6 +222,22 @@ pub(crate) fn environment(
         }
     }
     env.into_iter().collect()
+}
+
+/// Returns the function's own variables, and those of a shared sandbox. Later ones take precedence.
+fn configured_variables(
+    config: &FunctionConfig,
+    initialization: InitializationType,
+) -> Vec<(String, String)> {
+    let mut variables = Vec::from_iter(config.environment.clone().unwrap_or_default());
+    if initialization == InitializationType::ManagedInstances {
+        let size = config.sandbox_size();
+        // The client's default is 8 threads for each CPU, and each loads the function again.
+        let threads = size.cpu_millis.div_ceil(1_000).min(size.slots).to_string();
+        variables.insert(0, ("AWS_LAMBDA_NODEJS_WORKER_COUNT".into(), threads));
+        variables.push(("AWS_LAMBDA_MAX_CONCURRENCY".into(), size.slots.to_string()));
+    }
+    variables
 }
 
 #[cfg(test)]

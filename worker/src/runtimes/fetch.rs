@@ -2,7 +2,7 @@
 //! configured mirrors, proxies and credentials apply. The downloads are checked against the digests
 //! in the recipe.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
@@ -44,13 +44,15 @@ pub(super) async fn npm(
     project.map_err(disk(installer.dir()))?;
     let specs: Vec<String> = packages
         .iter()
-        .map(|(name, pin)| format!("{name}@{}", pin.version))
+        .map(|(name, pin)| format!("{}@{}", pin.package.as_ref().unwrap_or(name), pin.version))
         .collect();
-    let share = specs.len().div_ceil(NPM_CLIENTS).max(1);
-    let packed = specs.chunks(share).map(|specs| pack(specs, &installer));
+    let distinct = Vec::from_iter(BTreeSet::from_iter(specs.iter().cloned()));
+    let share = distinct.len().div_ceil(NPM_CLIENTS).max(1);
+    let packed = distinct.chunks(share).map(|specs| pack(specs, &installer));
     futures::future::try_join_all(packed).await?;
     for ((name, pin), spec) in packages.iter().zip(&specs) {
-        let archive = installer.dir().join(archive_name(name, &pin.version));
+        let package = pin.package.as_ref().unwrap_or(name);
+        let archive = installer.dir().join(archive_name(package, &pin.version));
         let content = fs::read(&archive).map_err(disk(&archive))?;
         let found = format!("sha512-{}", STANDARD.encode(Sha512::digest(&content)));
         if found != pin.integrity {

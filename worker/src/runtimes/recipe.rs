@@ -224,6 +224,9 @@ pub enum BuildTree {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NpmPackage {
+    /// The name in the registry, if it differs from the key. A pack can so have two versions.
+    #[serde(default)]
+    pub package: Option<String>,
     /// The exact version of the npm package.
     pub version: String,
     /// The digest in the registry's form: `sha512-` and base64.

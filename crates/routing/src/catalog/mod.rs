@@ -105,6 +105,7 @@ impl VersionEntry {
         Self {
             settings: VersionSettings {
                 init_wait_ms,
+                slots: version.config.sandbox_size().slots,
                 placement: Some(Arc::new(function.placement(version))),
                 sandboxes_max: scaling.and_then(|scaling| scaling.max),
                 ..quotas.settings(function, key.version, version.config.memory_mib)
@@ -149,6 +150,8 @@ impl VersionEntry {
 pub struct FunctionRecord {
     latest: Arc<VersionEntry>,
     published: HashMap<u64, Arc<VersionEntry>>,
+    /// Whether calls without a qualifier run `$LATEST.PUBLISHED`.
+    has_latest_published: bool,
     aliases: BTreeMap<String, Alias>,
     policies: BTreeMap<Qualifier, Policy>,
     urls: BTreeMap<Qualifier, Arc<UrlConfig>>,
@@ -178,6 +181,9 @@ impl FunctionRecord {
             published: published
                 .map(|(n, version)| (*n, entry(&version.snapshot, &version.state)))
                 .collect(),
+            has_latest_published: function
+                .latest_published()
+                .is_some_and(|version| version.state == State::Active),
             aliases: function.aliases.clone(),
             tags: function.tags.clone(),
             policies: function.attached.policies.clone(),
@@ -206,6 +212,7 @@ impl FunctionRecord {
 
     fn entry(&self, qualifier: Option<&Qualifier>, chance: u64) -> Option<&Arc<VersionEntry>> {
         let version = match qualifier {
+            None if self.has_latest_published => Version::LATEST_PUBLISHED,
             None => Version::Latest,
             Some(Qualifier::Version(version)) => *version,
             Some(Qualifier::Alias(alias)) => self.aliases.get(alias)?.route(chance),

@@ -353,6 +353,7 @@ impl Quotas {
             pools: Arc::new(pools),
             placement: None,
             memory_mib,
+            slots: 1,
             sandboxes_max: None,
             init_wait_ms: 0,
             quota,

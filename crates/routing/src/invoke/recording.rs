@@ -265,6 +265,7 @@ impl<'a> Recording<'a> {
                 max_memory_used_mb: report.max_memory_used_mib,
                 billed_ms: report.billed_ms,
                 log_stream: report.log_stream.clone(),
+                concurrency: Some(report.concurrency).filter(|count| *count > 0),
             }),
             skipped: (skipped > 0).then_some(skipped),
         }

@@ -22,7 +22,7 @@ use tracing::{info, warn};
 
 use super::Invoker;
 use super::outbox::OutboxStream;
-use super::queue::{FreeSandboxes, StartRejection};
+use super::queue::{FreeSandboxes, SharedSandboxes, StartRejection};
 use super::tables::WorkerLoadReport;
 use super::worker::Worker;
 
@@ -227,6 +227,10 @@ pub(super) fn on_load(
         let queue = invoker.queue(&key);
         queue.on_sandboxes_started(worker, version.started_count, now);
         queue.on_measurements(worker, version.charge_mib, version.is_cpu_bound);
+        if version.slots > 0 {
+            let (slots, count) = (version.slots, version.sandboxes);
+            queue.on_shared(worker, SharedSandboxes { slots, count });
+        }
         queue.on_report(worker, free, counts, now);
         named.insert(key);
     }

@@ -243,7 +243,10 @@ impl Worker {
             let Some(pending) = self.take(id) else { return };
             if pending.is_small && !pending.taken {
                 let after_ms = now.since(pending.sent_at);
-                let ran_ms = u64::from(response.billed_ms);
+                // An invocation in a shared sandbox is billed for only a part of its time.
+                let billed_ms = u64::from(response.billed_ms);
+                let shared = response.report.as_ref().filter(|run| run.concurrency > 0);
+                let ran_ms = shared.map_or(billed_ms, |run| run.worker_us / 1_000);
                 self.response_tracker().on_response(after_ms, ran_ms);
             }
             pending

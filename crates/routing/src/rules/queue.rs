@@ -187,7 +187,8 @@ impl WaitQueue {
     }
 }
 
-/// The counts that determine how many new sandboxes a function version needs.
+/// The counts that determine how many new sandboxes a function version needs. A sandbox with
+/// several slots counts as that many.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SandboxDemand {
     /// Waiting invocations.

@@ -52,8 +52,25 @@ pub(super) fn advise(record: &InvocationRecord, calls: &[CallRecord]) -> Vec<Adv
     all.extend(limits(record));
     all.extend(waits(record));
     all.extend(handler_time(record, calls));
+    all.extend(shared_sandbox(record));
     all.extend(later_steps(record));
     all
+}
+
+/// Says which figures of an invocation in a shared sandbox are not its own.
+fn shared_sandbox(record: &InvocationRecord) -> Option<Advice> {
+    let company = match record.concurrency()?.saturating_sub(1) {
+        0 => {
+            "The sandbox is shared, but ran no other invocation at the start or the end".to_owned()
+        }
+        1 => "The sandbox ran one other invocation at the same time".to_owned(),
+        others => format!("The sandbox ran {others} other invocations at the same time"),
+    };
+    let text = format!(
+        "{company}. Its memory, its CPU and log lines without a request id belong to all of them. \
+         The bill has this invocation's part of the busy time."
+    );
+    Some(advice("SharedSandbox", "Info", text))
 }
 
 /// The errors of AWS's SDKs that find no credentials: Python, JavaScript 3 and 2, Java 2 and 1, Ruby, Go.
@@ -282,7 +299,10 @@ fn waits(record: &InvocationRecord) -> impl Iterator<Item = Advice> {
     let admission =
         "passed while waiting for a sandbox. Check the concurrency limits and the workers' memory.";
     let code = "went into fetching the code and creating the sandbox. A smaller package is faster.";
-    let init = if record.function.version == "$LATEST" {
+    let init = if record.concurrency().is_some() {
+        "went into the init phase of a cold start. MinExecutionEnvironments of \
+         PutFunctionScalingConfig avoids that."
+    } else if record.function.version == "$LATEST" {
         "went into the init phase of a cold start. Import less, or invoke a published version \
          with SnapStart."
     } else {

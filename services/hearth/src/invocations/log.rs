@@ -63,13 +63,17 @@ pub(super) async fn read(cx: &Context, invocation: &InvocationRecord) -> Invocat
         }
     }
     let (own, mut bytes) = (own_events(&events, invocation, start_ms), 0);
-    is_complete |= own.first().is_some_and(is_start);
+    let is_shared = invocation.concurrency().is_some();
+    let is_of_other =
+        |event: &LogEvent| is_shared && names_other_request(event, &invocation.request_id);
+    let own: Vec<&LogEvent> = own.iter().filter(|event| !is_of_other(event)).collect();
+    is_complete |= own.first().copied().is_some_and(is_start);
     let kept = own.iter().rev().take(LINES_MAX).take_while(|event| {
         bytes += event.message.len();
         bytes <= BYTES_MAX
     });
     let skipped = own.len() - kept.count();
-    let line = |event: &LogEvent| LogLine {
+    let line = |event: &&LogEvent| LogLine {
         time_us: Some((event.timestamp * 1_000).cast_signed()),
         message: Some(mask_text(&event.message).into_owned()),
     };
@@ -86,6 +90,23 @@ pub(super) async fn read(cx: &Context, invocation: &InvocationRecord) -> Invocat
 fn is_start(event: &LogEvent) -> bool {
     event.message.starts_with("START RequestId: ")
         || event.message.contains(r#""type":"platform.start""#)
+}
+
+/// Whether an event of a shared sandbox has the request id of another invocation.
+fn names_other_request(event: &LogEvent, own: &str) -> bool {
+    let is_id = |word: &str| word.len() == own.len() && word.matches('-').count() == 4;
+    let text = &event.message;
+    let after = |label| text.split_once(label).map(|(_, rest): (&str, &str)| rest);
+    // A record of a client in the text format has the id in one of its first fields.
+    let fields = text.split('\t').take(3).skip(1);
+    let labels = [r#""requestId":"#, "RequestId: "]
+        .into_iter()
+        .filter_map(after);
+    let labelled = labels.filter_map(|rest| {
+        rest.split([' ', '"', '\t', '\n'])
+            .find(|word| !word.is_empty())
+    });
+    !text.contains(own) && labelled.chain(fields).any(is_id)
 }
 
 /// Returns the events from an invocation's START line to the next one. A cold start includes the
@@ -110,7 +131,10 @@ fn own_events<'a>(
             && text.contains(&invocation.request_id)
     };
     let report = (start..events.len()).find(|index| is_report(&events[*index]));
-    let next = (report.unwrap_or(start) + 1..events.len()).find(|index| is_start(&events[*index]));
+    let next = match invocation.concurrency() {
+        Some(_) => report.map(|report| report + 1),
+        None => (report.unwrap_or(start) + 1..events.len()).find(|index| is_start(&events[*index])),
+    };
     let first = if invocation.is_cold_start() { 0 } else { start };
     &events[first..next.unwrap_or(events.len())]
 }

@@ -10,6 +10,7 @@ mod waterfall;
 use std::collections::HashMap;
 
 pub(crate) use get::get;
+use hearth_core::attached::LATEST;
 use hearth_kit::{Context, Error};
 use hearth_records::FunctionInfo;
 use hearth_routing::{FunctionContext, FunctionKey};
@@ -46,7 +47,7 @@ impl<'a> FunctionAccess<'a> {
         let present = name.parse().ok().and_then(|name| {
             catalog
                 .find(&FunctionKey::new(cx.account(), &name))?
-                .find(None, 0)
+                .find(Some(&LATEST), 0)
         });
         let has_same_tags =
             present.is_some_and(|one| one.telemetry.tags_digest == function.tags_digest);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use hearth_core::ids::Version;
 use hearth_kit::cloudformation::{
     CrudResource, PhysicalResource, ResourceHandlers, ResourceJob, member, physical, text,
 };
@@ -22,8 +23,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const POLLS_MAX: u32 = 12_000;
 /// The template properties that are not part of a function's configuration, because separate
 /// operations set them or they belong to the function's code.
-const APART: [&str; 6] = [
+const APART: [&str; 8] = [
     "Code",
+    "FunctionScalingConfig",
+    "PublishToLatestPublished",
     "RecursiveLoop",
     "ReservedConcurrentExecutions",
     "RuntimeManagementConfig",
@@ -48,7 +51,7 @@ pub(super) const TYPES: &[ResourceHandlers] = &[
         name: "AWS::Lambda::Version",
         attributes: &["Version", "FunctionArn"],
         create: |job| Box::pin(publish_version(job)),
-        update: |job| Box::pin(job.unchanged()),
+        update: |job| Box::pin(update_version(job)),
         delete: |job| {
             let input = json!({ "FunctionName": job.handle("FunctionName"), "Qualifier": job.handle("Qualifier") });
             Box::pin(job.remove(SERVICE, "DeleteFunction", input))
@@ -212,7 +215,12 @@ async fn update_function(job: &ResourceJob<'_>) -> Result<PhysicalResource, Call
         let mut input = configuration(job);
         input.insert("FunctionName".to_owned(), name.into());
         if let Some(Value::Object(logging)) = input.get_mut("LoggingConfig") {
-            complete_logging(logging, name, job.property("DurableConfig").is_some());
+            let has = |property| job.property(property).is_some();
+            complete_logging(
+                logging,
+                name,
+                has("DurableConfig") || has("CapacityProviderConfig"),
+            );
         }
         job.update(SERVICE, "UpdateFunctionConfiguration", input)
             .await?;
@@ -239,8 +247,8 @@ async fn update_function(job: &ResourceJob<'_>) -> Result<PhysicalResource, Call
 
 /// Fills in the defaults of a logging configuration. Otherwise an update would keep the old values
 /// of the members that the template omits.
-fn complete_logging(logging: &mut Map<String, Value>, function: &str, is_durable: bool) {
-    let format = if is_durable { "JSON" } else { "Text" };
+fn complete_logging(logging: &mut Map<String, Value>, function: &str, prefers_json: bool) {
+    let format = if prefers_json { "JSON" } else { "Text" };
     let group = format!("/aws/lambda/{function}");
     logging.entry("LogGroup").or_insert_with(|| group.into());
     if logging.entry("LogFormat").or_insert_with(|| format.into()) == "JSON" {
@@ -298,7 +306,29 @@ async fn settings(job: &ResourceJob<'_>, name: &str) -> Result<(), CallError> {
         job.call(SERVICE, "PutRuntimeManagementConfig", input)
             .await?;
     }
+    let chosen = job.property("PublishToLatestPublished");
+    let has_provider = job.property("CapacityProviderConfig").is_some();
+    if chosen.map_or(has_provider, |chosen| text(chosen) == "true") {
+        let input = json!({ "FunctionName": name, "PublishTo": "LATEST_PUBLISHED" });
+        job.call(SERVICE, "PublishVersion", input).await?;
+    }
+    scale(job, name, &Version::LATEST_PUBLISHED.to_string()).await
+}
+
+/// Sets or removes the minimum and maximum number of a version's sandboxes.
+async fn scale(job: &ResourceJob<'_>, name: &str, qualifier: &str) -> Result<(), CallError> {
+    if job.needs_setting("FunctionScalingConfig") {
+        let config = job.property("FunctionScalingConfig");
+        let input = json!({ "FunctionName": name, "Qualifier": qualifier, "FunctionScalingConfig": config });
+        job.call(SERVICE, "PutFunctionScalingConfig", input).await?;
+    }
     Ok(())
+}
+
+async fn update_version(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
+    let [name, version] = ["FunctionName", "Qualifier"].map(|member| text(&job.handle(member)));
+    scale(job, &name, &version).await?;
+    job.unchanged().await
 }
 
 async fn publish_version(job: &ResourceJob<'_>) -> Result<PhysicalResource, CallError> {
@@ -314,6 +344,7 @@ async fn publish_version(job: &ResourceJob<'_>) -> Result<PhysicalResource, Call
         wait_until_ready(job, &format!("{name}:{version}")).await?;
     }
     provision(job, &name, &version).await?;
+    scale(job, &name, &version).await?;
     Ok(published)
 }
 

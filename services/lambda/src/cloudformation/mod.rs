@@ -4,7 +4,9 @@ mod cfnresponse;
 mod functions;
 mod layers;
 mod mappings;
+mod providers;
 
+use hearth_core::ids::Version;
 use hearth_kit::CallError;
 use hearth_kit::cloudformation::{
     PhysicalResource, Provider, ReadOperations, ReadPropertiesFn, ResourceJob, TagOperations,
@@ -15,7 +17,12 @@ use serde_json::{Map, Value, json};
 const SERVICE: &str = "lambda";
 
 pub(crate) static PROVIDER: Provider = Provider::new(
-    &[functions::TYPES, layers::TYPES, mappings::TYPES],
+    &[
+        functions::TYPES,
+        layers::TYPES,
+        mappings::TYPES,
+        providers::TYPES,
+    ],
     include_str!("../../resource-schemas.json"),
     include_str!("../../resource-rules.json"),
 )
@@ -27,6 +34,20 @@ const READINGS: &[ReadOperations] = &[
     ReadOperations::new("AWS::Lambda::Alias", "lambda", "GetAlias", "ListAliases")
         .with_renames(&[("AliasArn", "FunctionName:Name")], &[])
         .with_extra_properties(|_, properties| Box::pin(function_of_alias(properties))),
+    ReadOperations::new(
+        "AWS::Lambda::CapacityProvider",
+        "lambda",
+        "GetCapacityProvider",
+        "ListCapacityProviders",
+    )
+    .inside(&["CapacityProvider"])
+    .with_renames(
+        &[],
+        &[
+            ("Arn", "CapacityProviderArn"),
+            ("CapacityProviderName", "CapacityProviderArn"),
+        ],
+    ),
     ReadOperations::new(
         "AWS::Lambda::CodeSigningConfig",
         "lambda",
@@ -97,6 +118,9 @@ const READERS: &[(&str, ReadPropertiesFn)] = &[
 
 fn tags(job: &ResourceJob<'_>, physical: &PhysicalResource) -> Option<TagTarget> {
     let arn = match job.kind.rsplit("::").next()? {
+        "CapacityProvider" => job
+            .cx
+            .arn(SERVICE, &format!("capacity-provider:{}", physical.id)),
         "CodeSigningConfig" => physical.id.clone(),
         "EventSourceMapping" => job
             .cx
@@ -144,6 +168,13 @@ async fn read_function(job: &ResourceJob<'_>) -> Result<Value, CallError> {
                 .fetch_optional(SERVICE, operation, named.clone(), pointer)
                 .await?;
         }
+    }
+    if job.property("FunctionScalingConfig").is_some() {
+        let input = json!({ "FunctionName": job.id(), "Qualifier": Version::LATEST_PUBLISHED });
+        let pointer = "/RequestedFunctionScalingConfig";
+        found["FunctionScalingConfig"] = job
+            .fetch_optional(SERVICE, "GetFunctionScalingConfig", input, pointer)
+            .await?;
     }
     Ok(found)
 }

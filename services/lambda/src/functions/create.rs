@@ -5,10 +5,10 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::control::ControlRequest;
 use hearth_core::function::{CodeRef, FunctionConfig, PackageType};
 use hearth_core::ids::Version;
+use hearth_core::provider::PUBLISH_TO_NEEDS_PROVIDER;
 use hearth_kit::{Context, TransactionBuilder};
 
 use super::super::code_source::{self, ArchiveMembers, ArchiveSource};
-use super::super::errors::unsupported;
 use super::super::resources::with_documents;
 use super::super::{configuration, documents, image, signing};
 use crate::compatibility;
@@ -18,7 +18,8 @@ use crate::names::{function_named, owned};
 use crate::part::lambda;
 use crate::resources::TAGS;
 use crate::{
-    CreateFunctionRequest, FunctionCode, FunctionConfiguration, keys, layers, providers, roles, vpc,
+    CreateFunctionRequest, FunctionCode, FunctionConfiguration, keys, layers, providers, roles,
+    sharing, versions, vpc,
 };
 
 pub(crate) async fn handle(
@@ -30,16 +31,19 @@ pub(crate) async fn handle(
         let name = input.function_name.as_str();
         return Err(crate::rules::qualified_name(name));
     }
-    if input.publish_to.is_some() {
-        return Err(unsupported("publishing to $LATEST.PUBLISHED (PublishTo)"));
+    let publishes_latest = input.publish_to.is_some();
+    if publishes_latest && input.capacity_provider_config.is_none() {
+        return Err(invalid(PUBLISH_TO_NEEDS_PROVIDER));
     }
-    let publish = input.publish.unwrap_or_default();
+    let publish = input.publish.unwrap_or_default() && !publishes_latest;
     let code = &mut input.code;
     let source = source_of(input.package_type.as_deref(), code)?;
     let kms_key = code.source_kms_key_arn.take().filter(|key| !key.is_empty());
     let tags = TAGS.create(input.tags.take())?;
     let code_signing = input.code_signing_config_arn.take();
-    configuration::check_timeout(input.timeout, lambda(cx).timeout_max_s)?;
+    let is_managed = input.capacity_provider_config.is_some();
+    let limits = sharing::Limits::new(is_managed, lambda(cx).timeout_max_s);
+    configuration::check_limits(input.timeout, input.memory_size, limits)?;
     let mut config = configuration::from_create_request(input)?;
     compatibility::resolve_runtime(
         cx,
@@ -47,6 +51,7 @@ pub(crate) async fn handle(
         config.runtime.as_deref(),
         &mut config.other_fields,
     )?;
+    sharing::complete_creation(&mut config)?;
     crate::file_systems::check(cx, &function, &config.other_fields)?;
     roles::check_role(cx, &function, &config.role)?;
     roles::check_dead_letter(cx, &function, &config.role, config.dead_letter().as_deref())?;
@@ -78,6 +83,9 @@ pub(crate) async fn handle(
         request
     };
     let created = control_function(cx, &with_documents(request, plan), &function).await?;
+    if publishes_latest {
+        return versions::publish_latest(cx, &function, &created).await;
+    }
     // If the request also published a version, the response describes that version but has the
     // function's unqualified ARN, as on AWS.
     let version = match created.last_version {

@@ -6,11 +6,11 @@ use hearth_core::function::{CodeRef, ConfigPatch, PackageType};
 use hearth_core::ids::Version;
 use hearth_core::image::{IMAGE_FOR_ZIP, ZIP_FOR_IMAGE};
 use hearth_core::name::{FunctionRef, Qualifier};
+use hearth_core::provider::PUBLISH_TO_NEEDS_PROVIDER;
 use hearth_kit::{Context, TransactionBuilder};
 
 use super::super::attached::check_shared;
 use super::super::code_source::{self, ArchiveMembers};
-use super::super::errors::unsupported;
 use super::super::resources::with_documents;
 use super::super::{configuration as configurations, dependent_members, documents, image};
 use crate::compatibility;
@@ -20,7 +20,7 @@ use crate::names::{function_named, owned, without_qualifier};
 use crate::part::lambda;
 use crate::{
     FunctionConfiguration, UpdateFunctionCodeRequest, UpdateFunctionConfigurationRequest, keys,
-    layers, providers, roles, signing, vpc,
+    layers, providers, roles, sharing, signing, versions, vpc,
 };
 
 pub(crate) async fn code(
@@ -30,13 +30,17 @@ pub(crate) async fn code(
     let function = to_update(function_named(cx, &input.function_name, None)?)?;
     check_source(&input)?;
     let dry_run = input.dry_run.unwrap_or_default();
-    let publish = input.publish.unwrap_or_default();
+    let publishes_latest = input.publish_to.is_some();
+    let publish = input.publish.unwrap_or_default() && !publishes_latest;
     let mut code = new_code(cx, &function, &mut input).await?;
     code.kms_key = input.source_kms_key_arn.filter(|key| !key.is_empty());
     let owner = cx.in_account(&function.account);
     let known = read(cx, &function).await?;
     signing::check(&owner, &known, std::slice::from_ref(&code)).await?;
     let mut config = known.latest.config;
+    if publishes_latest && config.provider().is_none() {
+        return Err(invalid(PUBLISH_TO_NEEDS_PROVIDER));
+    }
     if let Some(architectures) = &input.architectures {
         config.architectures.clone_from(architectures);
     }
@@ -57,6 +61,9 @@ pub(crate) async fn code(
         request
     };
     let updated = control_function(cx, &request, &function).await?;
+    if publishes_latest {
+        return versions::publish_latest(cx, &function, &updated).await;
+    }
     let region = &cx.region;
     if publish {
         let newest = Version::Number(updated.last_version);
@@ -110,10 +117,8 @@ async fn new_code(
 }
 
 fn check_source(input: &UpdateFunctionCodeRequest) -> Result<(), ApiError> {
-    if input.publish_to.is_some() {
-        return Err(unsupported("publishing to $LATEST.PUBLISHED (PublishTo)"));
-    }
-    if input.publish == Some(true) && input.dry_run == Some(true) {
+    let publishes = input.publish == Some(true) || input.publish_to.is_some();
+    if publishes && input.dry_run == Some(true) {
         return Err(invalid(
             "Publish and DryRun are mutually exclusive parameters",
         ));
@@ -161,6 +166,26 @@ async fn resolve_references(
     Ok(plan)
 }
 
+/// Checks a new timeout and memory size. A function with a capacity provider has higher limits.
+async fn check_limits(
+    cx: &Context,
+    function: &FunctionRef,
+    input: &UpdateFunctionConfigurationRequest,
+) -> Result<(), ApiError> {
+    let check = |is_managed| {
+        let limits = sharing::Limits::new(is_managed, lambda(cx).timeout_max_s);
+        configurations::check_limits(input.timeout, input.memory_size, limits)
+    };
+    let Err(error) = check(input.capacity_provider_config.is_some()) else {
+        return Ok(());
+    };
+    match read(cx, function).await {
+        Ok(known) => check(known.latest.config.is_managed()),
+        // Harmless: AWS validates the request before it looks for the function.
+        Err(_) => Err(error),
+    }
+}
+
 pub(crate) async fn configuration(
     cx: &Context,
     mut input: UpdateFunctionConfigurationRequest,
@@ -174,7 +199,7 @@ pub(crate) async fn configuration(
     if dependent_members::wants_snapshots(input.snap_start.as_ref()) {
         check_shared(cx, &function, "SnapStart").await?;
     }
-    configurations::check_timeout(input.timeout, lambda(cx).timeout_max_s)?;
+    check_limits(cx, &function, &input).await?;
     let mut patch = configurations::from_update_request(input)?;
     compatibility::resolve_runtime(
         cx,
@@ -185,6 +210,10 @@ pub(crate) async fn configuration(
     if dependent_members::needs_cross_check(&patch) {
         let config = read(cx, &function).await?.latest.config;
         dependent_members::check_update(&config, &mut patch)?;
+    }
+    if sharing::is_affected_by(&patch) {
+        let config = read(cx, &function).await?.latest.config;
+        sharing::complete_update(config, &mut patch)?;
     }
     crate::file_systems::check(cx, &function, &patch.other_fields)?;
     if let Some(role) = &patch.role {

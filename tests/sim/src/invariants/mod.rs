@@ -5,7 +5,7 @@
 pub mod a_2xx_ran_a_configuration_that_was_serving_during_the_call;
 pub mod a_group_keeps_its_order;
 pub mod a_message_has_one_holder_at_a_time;
-pub mod a_sandbox_never_has_two_events;
+pub mod a_sandbox_never_has_more_events_than_slots;
 pub mod acknowledged_writes_are_never_lost_and_reads_never_go_back;
 pub mod an_accepted_event_is_run_to_its_end;
 pub mod an_account_below_its_share_loses_no_invocation;

@@ -133,7 +133,17 @@ impl Users {
 
     async fn set_up_one(&self, f: &FunctionPlan, mut rng: SimRng) {
         let environment = client::environment(f.account, f.name, 1, f.init_ms);
-        let body = client::creation(f.name, &environment, f.timeout_s, &self.zip);
+        let mut body = client::creation(f.name, &environment, f.timeout_s, &self.zip);
+        if let Some(slots) = self.plan.shared_slots() {
+            let arn = format!(
+                "arn:aws:lambda:us-east-1:{}:capacity-provider:default",
+                f.account
+            );
+            let settings = json!({ "CapacityProviderArn": arn, "PerExecutionEnvironmentMaxConcurrency": slots });
+            body["CapacityProviderConfig"] =
+                json!({ "LambdaManagedInstancesCapacityProviderConfig": settings });
+            body["MemorySize"] = json!(128);
+        }
         loop {
             let gateway = self.gateway(&mut rng);
             let path = "/2015-03-31/functions";

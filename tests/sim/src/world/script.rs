@@ -19,6 +19,8 @@ use crate::world::now_ms;
 
 /// The memory that a sandbox uses, in MB.
 const USUAL_MIB: u64 = 20;
+/// The time after which a shared sandbox responds to an event that hangs. It exceeds all timeouts.
+const LATE_RESPONSE: Duration = Duration::from_secs(4);
 
 /// The instruction that an event gives the function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,6 +84,7 @@ struct Runtime {
     function: String,
     value: u64,
     init_ms: u64,
+    slots: usize,
     memory: Arc<FakeMemory>,
     frozen: watch::Receiver<bool>,
     ledger: Ledger,
@@ -90,14 +93,26 @@ struct Runtime {
 
 /// Runs the script of every sandbox of a worker.
 pub(crate) async fn run(inside: FakeSandbox, worker: String, ledger: Ledger) -> ExitStatus {
-    match play(inside, worker, ledger).await {
+    let mut variables = inside.spec.env.iter();
+    let slots = variables.find(|(name, _)| name == "AWS_LAMBDA_MAX_CONCURRENCY");
+    let slots = slots.and_then(|(_, value)| value.parse().ok()).unwrap_or(1);
+    // Like Node.js, a shared sandbox asks for more events than it has slots.
+    let clients =
+        (1..2 * slots).map(|_| Box::pin(play(&inside, slots, worker.clone(), ledger.clone())));
+    let (status, ..) = futures::future::select_all(clients).await;
+    match status {
         Some(status) => status,
         // The Runtime API is closed, because the worker terminates the sandbox.
         None => ExitStatus::Exited(1),
     }
 }
 
-async fn play(inside: FakeSandbox, worker: String, ledger: Ledger) -> Option<ExitStatus> {
+async fn play(
+    inside: &FakeSandbox,
+    slots: usize,
+    worker: String,
+    ledger: Ledger,
+) -> Option<ExitStatus> {
     let variable = |name: &str| {
         let found = inside.spec.env.iter().find(|(key, _)| key == name);
         found.map(|(_, value)| value.clone()).unwrap_or_default()
@@ -113,6 +128,7 @@ async fn play(inside: FakeSandbox, worker: String, ledger: Ledger) -> Option<Exi
         function: variable("NAME"),
         value: variable("VALUE").parse().unwrap_or(0),
         init_ms: variable("INIT_MS").parse().unwrap_or(10),
+        slots,
         memory: Arc::clone(&inside.memory),
         frozen: inside.frozen.clone(),
         ledger,
@@ -164,6 +180,15 @@ impl Runtime {
                 Some(None)
             }
             ScriptedAction::Crash => Some(Some(ExitStatus::Exited(3))),
+            // Code that runs on after its timeout has no permit, so it does not count for quotas.
+            ScriptedAction::Hang if self.slots > 1 => {
+                drop(inside);
+                tokio::time::sleep(LATE_RESPONSE).await;
+                let path = format!("invocation/{request_id}/response");
+                self.call("POST", &path, Bytes::from_static(b"\"late\""))
+                    .await?;
+                Some(None)
+            }
             ScriptedAction::Hang => std::future::pending().await,
         }
     }
@@ -176,7 +201,12 @@ impl Runtime {
             self.sandbox, self.account, self.function, event.nonce
         );
         seen.trace(at, &line);
-        invariants::a_sandbox_never_has_two_events::on_enter(&mut seen, &self.sandbox, at);
+        invariants::a_sandbox_never_has_more_events_than_slots::on_enter(
+            &mut seen,
+            &self.sandbox,
+            self.slots,
+            at,
+        );
         let own = (self.account.clone(), self.function.clone());
         let meant = (event.account.clone(), event.function.clone());
         invariants::no_event_enters_a_sandbox_of_another_function::on_enter(

@@ -15,6 +15,7 @@ use crate::rules::extensions::shutdown::{Shutdown, ShutdownReason};
 use crate::rules::extensions::{
     ExtensionFailure, ExtensionRejection, Extensions, PermitRelease, permit_release,
 };
+use crate::rules::memory::AdmissionClass;
 use crate::rules::report::{EndStatus, InitPhase};
 use crate::rules::sandbox::{Event, State};
 use crate::rules::telemetry::event::Record;
@@ -50,6 +51,7 @@ pub(crate) struct PostRuntimePhase {
     pub(crate) trace_id: String,
     pub(crate) taken_us: u64,
     pub(crate) earlier_paused_us: u64,
+    pub(crate) class: AdmissionClass,
     pub(crate) responded_us: u64,
     /// The time at which the runtime requested its next event.
     pub(crate) runtime_done_us: Option<u64>,
@@ -199,6 +201,12 @@ impl Sandbox {
         &self,
         requested: ExtensionRegistration<'_>,
     ) -> Result<String, ExtensionRejection> {
+        if self.is_shared() && requested.events.iter().any(|event| event == "INVOKE") {
+            return Err(ExtensionRejection::InvalidEventType {
+                event: "INVOKE".to_owned(),
+                why: "InvokeEventNotSupportedForManagedInstances",
+            });
+        }
         let mut inner = self.inner();
         if inner.ext.is_none() {
             if inner.state != State::Starting {
@@ -257,7 +265,7 @@ impl Sandbox {
             self.finish_template_if_ready(&mut inner);
         } else if is_ready
             && matches!(inner.state, State::Starting | State::Finishing)
-            && inner.requests.waiting.is_some()
+            && !inner.requests.waiting.is_empty()
         {
             self.on_ready(&mut inner, now, &mut todo);
         }
@@ -394,6 +402,7 @@ impl Sandbox {
             trace_id: current.invocation.trace_id.clone(),
             taken_us: current.taken_us,
             earlier_paused_us: current.earlier_paused_us,
+            class: current.invocation.class,
             responded_us: now,
             runtime_done_us: None,
             produced_bytes: posted.produced_bytes(),
@@ -411,10 +420,10 @@ impl Sandbox {
 
     /// Returns whether the initialisation runs as a phase of its own or within an invocation.
     pub(super) fn init_phase(&self, inner: &SandboxInner) -> InitPhase {
-        if inner.requests.pending.is_some() {
-            InitPhase::Invoke
-        } else {
+        if inner.requests.pending.is_empty() {
             InitPhase::Init
+        } else {
+            InitPhase::Invoke
         }
     }
 
@@ -563,13 +572,9 @@ impl Sandbox {
                 if let Ok(transition) = inner.state.on(Event::Kill) {
                     inner.state = transition.next;
                 }
-                todo.lost = inner.requests.pending.take();
+                todo.lost = inner.take_undelivered();
                 todo.over = take_post(inner, fault.end_status());
-                todo.ended = inner
-                    .requests
-                    .current
-                    .take()
-                    .map(|c| (c, CompletionCause::Fault(fault)));
+                todo.ended = inner.fail_running(&fault, now);
                 todo.pool.remove = true;
             }
             // The sandbox is already terminating.

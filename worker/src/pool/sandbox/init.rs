@@ -18,11 +18,13 @@ use crate::rules::telemetry::runtime::RuntimeVersion;
 impl Sandbox {
     /// Whether an invocation is already assigned to the sandbox and waits for it to start.
     pub(in crate::pool) fn is_taken(&self) -> bool {
-        self.inner().requests.pending.is_some()
+        !self.inner().requests.pending.is_empty()
     }
 
     pub(crate) fn initialization(&self) -> InitializationType {
-        if self.pool.has_snap_start() {
+        if self.is_shared() {
+            InitializationType::ManagedInstances
+        } else if self.pool.has_snap_start() {
             InitializationType::SnapStart
         } else if self.is_provisioned {
             InitializationType::ProvisionedConcurrency
@@ -72,14 +74,10 @@ impl Sandbox {
         inner.times.init_span = None;
         let mut todo = DeferredActions::default();
         let init_us = now.saturating_sub(inner.times.started_us);
-        let phase = if inner.requests.pending.is_some() {
-            InitPhase::Invoke
-        } else {
-            InitPhase::Init
-        };
+        let phase = sandbox.init_phase(inner);
         sandbox.report_init_done(inner, init_us, phase, &fault.end_status());
         inner.snap_start.on_failure(&fault);
-        if let Some(invocation) = inner.requests.pending.take() {
+        if let Some(invocation) = inner.requests.pending.pop_front() {
             let version = invocation.version.version.to_string();
             let (id, trace_id) = (&invocation.request_id, &invocation.trace_id);
             sandbox.log.write_start(id, &version, trace_id);
@@ -93,9 +91,11 @@ impl Sandbox {
             let current = CurrentInvocation {
                 invocation,
                 taken_us: inner.times.started_us,
+                deadline_us: now,
+                share: None,
                 earlier_paused_us: 0,
             };
-            todo.ended = Some((current, ending));
+            todo.ended.push((current, ending));
             todo.kill = Some(ShutdownReason::Failure);
             todo.pool.remove = true;
         } else {
@@ -103,7 +103,7 @@ impl Sandbox {
             todo.pool.init_failed = true;
             // An invocation that arrived early, while the program was starting, is rejected so that
             // it is treated as if it had arrived after the failure.
-            todo.lost = inner.requests.early.take();
+            todo.lost = inner.take_undelivered();
         }
         todo
     }
@@ -170,7 +170,7 @@ impl Sandbox {
 }
 
 /// Returns the time limit of an init phase. This is the function's timeout if the phase runs within
-/// an invocation. Provisioned concurrency and SnapStart get a longer limit, as on AWS.
+/// an invocation. Provisioned concurrency, SnapStart and shared sandboxes get a longer limit, as on AWS.
 /// Otherwise the limit is `usual_us`.
 fn init_limit_us(is_taken: bool, is_long: bool, timeout_us: u64, usual_us: u64) -> u64 {
     if is_taken {

@@ -1,5 +1,6 @@
 //! The mutable state of a sandbox, protected by the sandbox's lock.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use tokio::sync::{Semaphore, oneshot};
@@ -11,6 +12,7 @@ use super::finishing::FinishTracker;
 use super::freeze::FreezeTimer;
 use super::pause::PauseClock;
 use super::report::ReportState;
+use super::slots::{SharedState, SlotShare};
 use super::snap_start::SnapStartPhase;
 use crate::pool::gates::HeldPermit;
 use crate::pool::invocation::{Invocation, RuntimeEvent};
@@ -35,23 +37,26 @@ pub(crate) struct SandboxInner {
     pub(super) start_slot: Option<StartSlot>,
     /// The extensions. Most sandboxes have none.
     pub(super) ext: Option<Box<ExtensionState>>,
-    /// The semaphore with the sandbox's single [`BodyPermit`](super::BodyHold).
+    /// The state of the slots, if the sandbox has several.
+    pub(super) shared: Option<Box<SharedState>>,
+    /// The semaphore with the sandbox's [`BodyPermit`](super::BodyPermit)s.
     pub(super) body: Arc<Semaphore>,
 }
 
-/// The invocations of a sandbox, and the runtime's request for the next one.
+/// The invocations of a sandbox, and the runtime's requests for more. Each list has at most one item
+/// for each slot.
 #[derive(Debug, Default)]
 pub(super) struct InvocationSlots {
-    /// The runtime's pending `GET /next` request, which waits for an event.
-    pub(super) waiting: Option<oneshot::Sender<RuntimeEvent>>,
-    /// The invocation that is delivered when the runtime next requests an event.
-    pub(super) pending: Option<Invocation>,
+    /// The runtime's pending `GET /next` requests, which wait for an event.
+    pub(super) waiting: VecDeque<oneshot::Sender<RuntimeEvent>>,
+    /// The invocations that are delivered when the runtime requests its next events.
+    pub(super) pending: VecDeque<Invocation>,
     /// An invocation that arrived before the runtime was ready, or even started, because the
     /// sandbox was reported as free in advance (`crate::rules::pool::is_soon_idle`). Like
     /// `pending`, it is delivered when the runtime first requests an event. It returns to the queue
     /// if the init phase fails.
     pub(super) early: Option<Invocation>,
-    pub(super) current: Option<CurrentInvocation>,
+    pub(super) running: Vec<CurrentInvocation>,
     /// The request id of the last invocation with a response.
     pub(super) responded: String,
     /// The token that is cancelled when the most recent streamed response has ended.
@@ -62,9 +67,18 @@ pub(super) struct InvocationSlots {
     pub(super) at_work: Option<HeldPermit>,
 }
 
+impl InvocationSlots {
+    /// Returns the index of a running invocation.
+    pub(super) fn position(&self, request_id: &str) -> Option<usize> {
+        let mut running = self.running.iter();
+        running.position(|one| one.invocation.request_id == request_id)
+    }
+}
+
 /// The timestamps of a sandbox, in microseconds of the worker's clock.
 #[derive(Debug, Default)]
 pub(crate) struct SandboxTimes {
+    /// The end of the current phase, or the next check of a shared sandbox's invocations.
     pub(super) deadline_us: Option<u64>,
     /// The time until which a new sandbox may use more than its CPU share.
     pub(super) boost_until_us: Option<u64>,
@@ -94,7 +108,7 @@ impl SandboxInner {
             state: State::Launching,
             snap_start: SnapStartPhase::None,
             requests: InvocationSlots {
-                pending,
+                pending: pending.into_iter().collect(),
                 ..InvocationSlots::default()
             },
             times: SandboxTimes::default(),
@@ -106,6 +120,7 @@ impl SandboxInner {
             memory: Some(memory),
             start_slot: None,
             ext: None,
+            shared: None,
             body: Arc::new(Semaphore::new(1)),
         }
     }
@@ -113,7 +128,15 @@ impl SandboxInner {
     /// Returns the invocation that gets the first event, now that the runtime requests one.
     pub(super) fn take_first(&mut self) -> Option<Invocation> {
         let requests = &mut self.requests;
-        requests.pending.take().or_else(|| requests.early.take())
+        requests
+            .pending
+            .pop_front()
+            .or_else(|| requests.early.take())
+    }
+
+    /// Removes the invocations that the runtime has not received.
+    pub(super) fn take_undelivered(&mut self) -> Vec<Invocation> {
+        std::iter::from_fn(|| self.take_first()).collect()
     }
 }
 
@@ -121,6 +144,9 @@ impl SandboxInner {
 pub(crate) struct CurrentInvocation {
     pub(crate) invocation: Invocation,
     pub(crate) taken_us: u64,
+    pub(crate) deadline_us: u64,
+    /// The invocation's part of a shared sandbox.
+    pub(crate) share: Option<SlotShare>,
     /// The sandbox's paused time before this invocation.
     pub(crate) earlier_paused_us: u64,
 }

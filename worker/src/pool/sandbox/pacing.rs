@@ -13,7 +13,7 @@ impl Sandbox {
     /// Supervises the init phase, whose timeout bounds this loop.
     pub(in crate::pool) async fn pace_init(&self, control: &dyn SandboxControl) {
         let is_awaited = self.is_taken() || self.inner().requests.early.is_some();
-        let is_additional = !is_awaited && self.pool.counts().busy > 0;
+        let is_additional = !is_awaited && self.pool.counts().0.busy > 0;
         if is_additional {
             self.set_init_share(control, self.pool.cpu_millis().min(INIT_SHARE_MILLIS) / 2);
         }

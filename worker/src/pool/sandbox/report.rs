@@ -5,7 +5,7 @@ use hearth_proto::internal::v1::RunReport;
 
 use super::{Sandbox, SandboxInner};
 use crate::rules::cpu_meter::CpuMeter;
-use crate::rules::metering::billed_ms;
+use crate::rules::metering::invocation_billed_ms;
 use crate::sandbox::driver::CpuUsage;
 
 /// The state from which invocations are measured. Times are microseconds of the worker's clock.
@@ -51,8 +51,13 @@ impl Sandbox {
         let delivered_us = current.taken_us.max(ready_us);
         let run_us = now_us.saturating_sub(delivered_us);
         let earlier_paused_us = current.earlier_paused_us.max(state.init_paused_us);
-        let cpu = state.cpu.add(run_us, || self.cpu_usage());
-        let billed_us = duration_us + std::mem::take(&mut state.billed_init_us);
+        // The CPU time of a shared sandbox cannot be attributed to its invocations.
+        let cpu = match current.share {
+            Some(_) => None,
+            None => state.cpu.add(run_us, || self.cpu_usage()),
+        };
+        let init_us = std::mem::take(&mut state.billed_init_us);
+        let share_ms = current.share.map(|share| share.billed_ms);
         let mut report = RunReport {
             worker_us: now_us.saturating_sub(current.invocation.received_us),
             run_us,
@@ -64,7 +69,9 @@ impl Sandbox {
             cpu_us: cpu.map(|cpu| cpu.used_us),
             max_memory_used_mib: inner.peak.mib.min(self.pool.memory_mib()),
             log_stream: self.log.names().1.as_str().to_owned(),
-            billed_ms: u32::try_from(billed_ms(billed_us)).unwrap_or(u32::MAX),
+            billed_ms: u32::try_from(invocation_billed_ms(duration_us, init_us, share_ms))
+                .unwrap_or(u32::MAX),
+            concurrency: current.share.map_or(0, |share| share.concurrency),
             ..RunReport::default()
         };
         if !std::mem::replace(&mut state.has_reported, true) {

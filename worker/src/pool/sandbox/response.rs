@@ -13,7 +13,7 @@ use crate::pool::invocation::RuntimeEvent;
 use crate::rules::sandbox::State;
 
 /// The permit to buffer a response body. The body uses the worker's memory and not the function's,
-/// so a sandbox buffers one at a time.
+/// so a sandbox buffers one at a time, or a few if it is shared.
 pub(crate) type BodyPermit = OwnedSemaphorePermit;
 
 /// The reason why the Runtime API rejects a request.
@@ -23,6 +23,8 @@ pub(crate) enum RuntimeApiRejection {
     InvalidState,
     /// The request id is not that of the current event.
     InvalidRequestId,
+    /// The response is for an invocation of a shared sandbox that has timed out.
+    InvokeTimeout,
 }
 
 /// The runtime's result for an invocation.
@@ -62,43 +64,40 @@ impl Sandbox {
     ///
     /// Returns `None` while a response is arriving. Also returns `None` for a runtime that streams
     /// its responses, because such a runtime may request the next event before its response has
-    /// been read.
+    /// been read. In a shared sandbox, each request gets an event of its own.
     pub(super) fn redeliver_event(
         &self,
         inner: &SandboxInner,
         now_us: u64,
     ) -> Option<RuntimeEvent> {
         let is_responding = inner.requests.stream.is_some() || inner.body.available_permits() == 0;
-        let current = inner.requests.current.as_ref().filter(|_| !is_responding)?;
+        let current = inner.requests.running.first();
+        let current = current.filter(|_| !is_responding && !self.is_shared())?;
         let left_us = inner.times.deadline_us?.saturating_sub(now_us);
         let deadline_unix_ms = self.clock.unix_ms() + left_us / 1_000;
         Some(current.invocation.delivery(deadline_unix_ms))
     }
 
-    /// Checks that this is the current invocation. Returns whether its caller wants the log.
+    /// Checks that this invocation is running. Returns whether its caller wants the log.
     pub(crate) fn check_current(&self, request_id: &str) -> Result<bool, RuntimeApiRejection> {
         let inner = self.inner();
-        match &inner.requests.current {
-            Some(current) if current.invocation.request_id == request_id => {
-                Ok(current.invocation.log_tail)
-            }
-            _ => Err(inner.unexpected_response_rejection(request_id)),
+        match inner.requests.position(request_id) {
+            Some(index) => Ok(inner.requests.running[index].invocation.log_tail),
+            None => Err(self.reject_response(inner, request_id)),
         }
     }
 
-    /// Starts a response in streaming mode for the current invocation. The response ends when the
+    /// Starts a response in streaming mode for a running invocation. The response ends when the
     /// guard is dropped. Also returns the channel for its parts, if the caller accepts parts.
     pub(crate) fn begin_stream(
         &self,
         request_id: &str,
     ) -> Result<(DropGuard, Option<PartSender>), RuntimeApiRejection> {
         let mut inner = self.inner();
-        let parts = match &inner.requests.current {
-            Some(current) if current.invocation.request_id == request_id => {
-                current.invocation.reply.parts()
-            }
-            _ => return Err(inner.unexpected_response_rejection(request_id)),
+        let Some(index) = inner.requests.position(request_id) else {
+            return Err(self.reject_response(inner, request_id));
         };
+        let parts = inner.requests.running[index].invocation.reply.parts();
         let stream = CancellationToken::new();
         inner.requests.stream = Some(stream.clone());
         Ok((stream.drop_guard(), parts))
@@ -111,7 +110,7 @@ impl Sandbox {
         self.inner().requests.stream.clone()
     }
 
-    /// Starts a buffered response for the current invocation. Returns the semaphore with the permit
+    /// Starts a buffered response for a running invocation. Returns the semaphore with the permit
     /// to buffer it.
     pub(crate) fn begin_body(
         &self,

@@ -74,15 +74,21 @@ impl Sandbox {
         }
         let is_due = |at_us: &mut u64| *at_us <= now;
         todo.quota = inner.times.boost_until_us.take_if(is_due).is_some();
-        let is_waited_for = inner.state == State::Finishing && inner.requests.pending.is_some();
+        let is_waited_for = inner.state == State::Finishing && !inner.requests.pending.is_empty();
         if inner.finishing.on_alarm(is_waited_for, now)
-            && let Some(mut invocation) = inner.requests.pending.take()
+            && let Some(mut invocation) = inner.requests.pending.pop_front()
         {
             // The runtime is still working. It counts as busy until it requests its next event.
             inner.requests.at_work = invocation.permit.take();
-            todo.refused = Some((invocation, invoke_rejection::Reason::NoSandbox));
+            todo.refused
+                .push((invocation, invoke_rejection::Reason::NoSandbox));
         }
         if inner.times.deadline_us.take_if(is_due).is_none() {
+            drop(inner);
+            return self.perform(todo);
+        }
+        if inner.is_sharing() {
+            self.expire_slots(&mut inner, now, &mut todo);
             drop(inner);
             return self.perform(todo);
         }
@@ -107,11 +113,12 @@ impl Sandbox {
             Step::ResponseTimedOut => {
                 todo.kill = Some(ShutdownReason::Timeout);
                 let cause = pressure.map_or(CompletionCause::TimedOut, CompletionCause::Fault);
-                todo.ended = inner.requests.current.take().map(|c| (c, cause));
+                todo.ended
+                    .extend(inner.requests.running.pop().map(|one| (one, cause)));
             }
             Step::KillForReset => {
                 todo.kill = Some(ShutdownReason::Timeout);
-                todo.lost = inner.requests.pending.take();
+                todo.lost = inner.take_undelivered();
                 todo.over = take_post(&mut inner, EndStatus::Timeout);
                 todo.permit = inner.requests.at_work.take();
             }
@@ -152,7 +159,7 @@ impl Sandbox {
     ) -> DeferredActions {
         let mut todo = DeferredActions::default();
         inner.start_slot = None;
-        inner.requests.waiting = None;
+        inner.requests.waiting.clear();
         if inner.has_failed && inner.state != State::Stopping {
             // A sandbox with a failed init phase is not removed yet, because the pool keeps it for
             // one invocation, which runs the phase again.
@@ -172,15 +179,14 @@ impl Sandbox {
                 todo = Self::init_failed(inner, FunctionFailure::Exited(status), now, self);
             }
             Step::ResponseExited => {
-                let ending = CompletionCause::Fault(FunctionFailure::Exited(status));
-                todo.ended = inner.requests.current.take().map(|c| (c, ending));
+                todo.ended = inner.fail_running(&FunctionFailure::Exited(status), now);
                 todo.pool.remove = true;
             }
             _ => todo.pool.remove = true,
         }
         if todo.pool.remove {
             inner.state = State::Removed;
-            todo.lost = inner.take_first();
+            todo.lost = inner.take_undelivered();
             todo.over = take_post(inner, FunctionFailure::Exited(status).end_status());
             todo.permit = inner.requests.at_work.take();
         }
@@ -197,7 +203,7 @@ impl Sandbox {
     }
 
     /// Stops the sandbox because it was evicted, its version was deleted, or the worker stops. Its
-    /// running invocation gets a response.
+    /// running invocations get a response.
     pub(crate) fn stop(&self) {
         self.stop_with(FunctionFailure::Stopped);
     }
@@ -221,10 +227,9 @@ impl Sandbox {
         if let Ok(transition) = inner.state.on(Event::Kill) {
             inner.state = transition.next;
         }
-        todo.lost = inner.take_first();
+        todo.lost = inner.take_undelivered();
         todo.over = take_post(&mut inner, failure.end_status());
-        let current = inner.requests.current.take();
-        todo.ended = current.map(|c| (c, CompletionCause::Fault(failure)));
+        todo.ended = inner.fail_running(&failure, self.clock.monotonic_us());
         todo.permit = inner.requests.at_work.take();
         if let Some(charge) = &mut inner.memory {
             charge.on_stopped();

@@ -376,7 +376,7 @@ fn report_record(info: &ReportInfo<'_>) -> serde_json::Value {
     let report = info.report;
     let mut metrics = json!({
         "durationMs": ms(report.duration_us),
-        "billedDurationMs": billed_ms(report.billed_us()),
+        "billedDurationMs": report.billed_ms(),
         "memorySizeMB": report.memory_mib,
         "maxMemoryUsedMB": report.max_memory_used_mib,
     });
@@ -441,6 +441,7 @@ mod tests {
     #[test]
     fn a_report_has_the_numbers_of_its_line() {
         let report = Report {
+            share_ms: None,
             request_id: "r",
             duration_us: 1_234,
             memory_mib: 128,

@@ -89,6 +89,7 @@ mod tests {
         };
         let report = |status: &EndStatus| {
             let report = &Report {
+                share_ms: None,
                 request_id: "r",
                 duration_us: 1,
                 memory_mib: 1,

@@ -32,8 +32,9 @@ impl Invoker {
             let state = queue.state.lock();
             counts.queued += state.tickets.len();
             for row in state.rows.values() {
-                counts.idle += u64::from(row.idle());
-                counts.busy += u64::from(row.busy);
+                let [idle, busy] = row.idle_and_busy_sandboxes();
+                counts.idle += u64::from(idle);
+                counts.busy += u64::from(busy);
                 counts.starting += u64::from(row.starting);
             }
         });

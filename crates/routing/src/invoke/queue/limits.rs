@@ -103,7 +103,7 @@ impl State {
 
     fn may_wait(&mut self, deadline: MonotonicMs, now: MonotonicMs) -> usize {
         let served = self.traffic.served.per_second(now);
-        let max = max_waiting(self.active_sandbox_count(), served, WAIT_MAX_MS);
+        let max = max_waiting(self.slot_count(), served, WAIT_MAX_MS);
         max.min(servable_in_time(served, deadline.since(now)))
     }
 
@@ -116,11 +116,17 @@ impl State {
                 self.reject(ticket, GatewayLimit::Memory.capacity_error());
             }
         }
-        if !self.settings.scale_out.allows_start(now) || self.sandboxes_left(now) == 0 {
-            // One invocation may wait for each sandbox that exists or is starting.
-            let usable = self.settings.sandboxes_max.unwrap_or(u32::MAX);
-            let retained =
-                usize::try_from(self.active_sandbox_count().min(usable)).unwrap_or(usize::MAX);
+        let is_at_maximum = self.sandboxes_left(now) == 0;
+        if is_at_maximum || !self.settings.scale_out.allows_start(now) {
+            // One invocation may wait for each slot that exists or is starting. A retired sandbox
+            // has none, but its successor will.
+            let usable = self.slots_max().unwrap_or(u32::MAX);
+            let slots = if is_at_maximum {
+                usable
+            } else {
+                self.slot_count()
+            };
+            let retained = usize::try_from(slots.min(usable)).unwrap_or(usize::MAX);
             let reason = self.settings.quota.concurrency_reason();
             self.reject_beyond(retained, || InvokeError::Limited {
                 limit: GatewayLimit::Scaling,
@@ -130,10 +136,16 @@ impl State {
         }
     }
 
-    /// Returns the number of busy, free and starting sandboxes.
-    fn active_sandbox_count(&self) -> u32 {
-        let all = self.rows.values().map(WorkerRow::sandboxes);
+    /// Returns the number of slots in busy, free and starting sandboxes.
+    fn slot_count(&self) -> u32 {
+        let slots = self.slots();
+        let all = self.rows.values().map(|row| row.slot_count(slots));
         all.fold(0, u32::saturating_add)
+    }
+
+    /// Returns the number of slots in the version's maximum number of sandboxes, if it has one.
+    fn slots_max(&self) -> Option<u32> {
+        Some(self.settings.sandboxes_max?.saturating_mul(self.slots()))
     }
 
     /// Returns the rows of the workers with sandboxes that the version can use.
@@ -152,21 +164,22 @@ impl State {
         let stalled = self.stalled(now);
         self.usable().fold(max, |left, row| {
             let has_permits = row.worker.tables.permits_free(&self.settings.pools) > 0;
-            let idle = if has_permits { row.idle() } else { 0 };
+            let [idle, busy] = row.idle_and_busy_sandboxes();
+            let idle = if has_permits { idle } else { 0 };
             let is_stalled = stalled.contains(&row.worker.id);
             let starting = if is_stalled {
                 0
             } else {
                 row.starting + row.requested.starts
             };
-            left.saturating_sub(idle + starting + row.busy)
+            left.saturating_sub(idle + starting + busy)
         })
     }
 
     /// Whether the number of busy sandboxes has reached the version's maximum. Extra sandboxes that
     /// were started before the maximum was set then stay idle.
     pub(super) fn is_at_maximum(&self) -> bool {
-        let Some(max) = self.settings.sandboxes_max else {
+        let Some(max) = self.slots_max() else {
             return false;
         };
         let busy = self.usable().map(|row| row.busy);

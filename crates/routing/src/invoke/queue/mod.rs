@@ -23,8 +23,8 @@ use hearth_core::versions::Pools;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-pub(crate) use self::row::FreeSandboxes;
 use self::row::WorkerRow;
+pub(crate) use self::row::{FreeSandboxes, SharedSandboxes};
 pub(crate) use self::settings::VersionSettings;
 pub(crate) use self::slot::SandboxSlot;
 use super::InvokeError;
@@ -144,7 +144,7 @@ pub(crate) struct PermitRequest {
     /// The placement constraint of the version: the permits must go to workers that satisfy it.
     pub(crate) placement: Option<Arc<WorkerPlacement>>,
     pub(crate) wanted: u32,
-    /// The memory of one sandbox.
+    /// The memory of one slot.
     pub(crate) memory_mib: u32,
     pub(crate) rejected_by: Vec<NodeId>,
     /// The subset of `rejected_by` that is lagging or otherwise unusable for this version.
@@ -177,6 +177,7 @@ impl VersionQueue {
             }),
             placement: None,
             memory_mib: MEMORY_DEFAULT_MIB,
+            slots: 1,
             sandboxes_max: None,
             init_wait_ms: 0,
             quota: Arc::default(),
@@ -280,8 +281,14 @@ impl VersionQueue {
         state.waiters.remove(&ticket);
     }
 
-    /// Applies a worker's report about this version: the numbers of free, starting and busy
-    /// sandboxes.
+    /// Applies the part of a worker's report that only a version with shared sandboxes has. It comes
+    /// before [`Self::on_report`].
+    pub(crate) fn on_shared(&self, worker: &Arc<Worker>, shared: SharedSandboxes) {
+        self.state.lock().row(worker).shared = Some(shared);
+    }
+
+    /// Applies a worker's report about this version: the numbers of free slots, starting sandboxes
+    /// and occupied slots.
     pub(crate) fn on_report(
         self: &Arc<Self>,
         worker: &Arc<Worker>,
@@ -329,6 +336,7 @@ impl VersionQueue {
         let mut state = self.state.lock();
         let row = state.row(worker);
         (row.reported, row.starting, row.busy, row.shown) = (0, 0, 0, 0);
+        row.shared = None;
         drop(state);
         self.changed.notify_one();
     }
@@ -493,6 +501,19 @@ impl State {
         if !Arc::ptr_eq(&self.settings.pools, &settings.pools) {
             self.settings = settings.clone();
         }
+    }
+
+    /// Returns the number of slots that a new sandbox will probably have. A runtime may take fewer
+    /// events than the settings allow, and a worker of an earlier release gives it one.
+    fn slots(&self) -> u32 {
+        if self.settings.slots == 1 {
+            return 1;
+        }
+        let reported = self.rows.values().filter_map(|row| match row.shared {
+            Some(shared) => Some(shared.slots),
+            None => (row.shown > 0).then_some(1),
+        });
+        reported.fold(self.settings.slots, u32::min)
     }
 
     /// Returns the estimator of the demand, advanced to `now`.

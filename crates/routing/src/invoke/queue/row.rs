@@ -15,7 +15,16 @@ use crate::rules::rate::RemoteCountTracker;
 /// milliseconds. It is long enough for a permit to move to other workers and back.
 const FULL_FOR_MS: u64 = 5_000;
 
-/// The free sandboxes of the version on a worker.
+/// The sandboxes of a version on a worker, if each has several slots.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SharedSandboxes {
+    /// The number of slots that a new sandbox will probably have. It is at least 1.
+    pub(crate) slots: u32,
+    /// The number of sandboxes, including the starting ones.
+    pub(crate) count: u32,
+}
+
+/// The free slots of the version on a worker.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FreeSandboxes {
     pub(crate) idle: u32,
@@ -32,7 +41,7 @@ pub(super) struct WorkerRow {
     pub(super) stream: u64,
     /// The worker's number of lost links when the row was created.
     lost_links: u64,
-    /// The number of free sandboxes in the last report.
+    /// The number of free slots in the last report.
     pub(super) reported: u32,
     /// The number of invokes on this stream that the report includes, or `None` before the first
     /// report.
@@ -42,11 +51,12 @@ pub(super) struct WorkerRow {
     /// sandboxes.
     pub(super) sent: u64,
     pub(super) starting: u32,
-    /// The number of sandboxes that are busy or have an invoke in flight to them.
+    /// The number of slots that are occupied or have an invoke in flight to them.
     pub(super) busy: u32,
     /// The total number of sandboxes in the last report. An increase in the next report is
     /// attributed to requested starts.
     pub(super) shown: u32,
+    pub(super) shared: Option<SharedSandboxes>,
     pub(super) requested: RequestedStarts,
     pub(super) started: StartCounts,
     pub(super) feedback: StartFeedback,
@@ -90,6 +100,7 @@ impl WorkerRow {
             starting: 0,
             busy: 0,
             shown: 0,
+            shared: None,
             requested: RequestedStarts::default(),
             started: StartCounts::default(),
             feedback: StartFeedback::default(),
@@ -116,10 +127,28 @@ impl WorkerRow {
 
     /// Returns the number of busy, free and starting sandboxes.
     pub(super) fn sandboxes(&self) -> u32 {
-        self.idle() + self.starting + self.busy + self.requested.starts
+        let [idle, busy] = self.idle_and_busy_sandboxes();
+        idle + self.starting + busy + self.requested.starts
     }
 
-    /// Returns the number of free sandboxes to which no invocation of this gateway is in flight.
+    /// Returns the numbers of idle and busy sandboxes. For shared ones this is an estimate, which
+    /// assumes that the worker fills one after the other.
+    pub(super) fn idle_and_busy_sandboxes(&self) -> [u32; 2] {
+        let Some(SharedSandboxes { slots, count }) = self.shared else {
+            return [self.idle(), self.busy];
+        };
+        let ready = count.saturating_sub(self.starting);
+        let busy = self.busy.div_ceil(slots).min(ready.max(1));
+        [ready.saturating_sub(busy), busy]
+    }
+
+    /// Returns the number of slots, if each starting sandbox gets `slots` of them.
+    pub(super) fn slot_count(&self, slots: u32) -> u32 {
+        let coming = (self.starting + self.requested.starts).saturating_mul(slots);
+        coming.saturating_add(self.idle() + self.busy)
+    }
+
+    /// Returns the number of free slots to which no invocation of this gateway is in flight.
     pub(super) fn idle(&self) -> u32 {
         let on_the_way = self.sent.saturating_sub(self.received.unwrap_or(0));
         self.reported
@@ -128,7 +157,10 @@ impl WorkerRow {
 
     /// Applies a report: the numbers of free, starting and busy sandboxes.
     pub(super) fn on_report(&mut self, free: FreeSandboxes, [starting, busy]: [u32; 2]) {
-        let shown = free.idle.saturating_add(starting).saturating_add(busy);
+        let shown = match self.shared {
+            Some(shared) => shared.count,
+            None => free.idle.saturating_add(starting).saturating_add(busy),
+        };
         let more = shown.saturating_sub(self.shown);
         if more > 0 && self.requested.starts > 0 {
             self.feedback.last_rejection = None;
@@ -192,7 +224,11 @@ impl WorkerRow {
     ) -> StartCandidate {
         let charge_mib = self.feedback.charge_mib.unwrap_or(settings.memory_mib);
         let mut capacity = self.worker.tables.start_capacity();
-        let own_idle = u64::from(self.reported) * u64::from(charge_mib);
+        let idle = match self.shared {
+            Some(_) => self.idle_and_busy_sandboxes()[0],
+            None => self.reported,
+        };
+        let own_idle = u64::from(idle) * u64::from(charge_mib);
         capacity.idle_memory_mib = capacity.idle_memory_mib.saturating_sub(own_idle);
         StartCandidate {
             worker: self.worker.id,

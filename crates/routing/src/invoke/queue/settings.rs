@@ -18,6 +18,8 @@ pub(crate) struct VersionSettings {
     pub(crate) placement: Option<Arc<WorkerPlacement>>,
     /// Memory of a sandbox, MB.
     pub(crate) memory_mib: u32,
+    /// The maximum number of concurrent invocations in one sandbox.
+    pub(crate) slots: u32,
     /// The maximum number of sandboxes, if there is one.
     pub(crate) sandboxes_max: Option<u32>,
     /// The time that an invocation may wait for a sandbox beyond `queue_timeout`. With SnapStart it

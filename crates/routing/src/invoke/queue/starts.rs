@@ -78,6 +78,13 @@ impl State {
         }
         let stalled = self.stalled(now);
         let mut demand = self.demand(&stalled);
+        let slots = self.slots();
+        if slots > 1 && self.permit_wait.may_wait(now) {
+            // Free slots lack only a permit, which comes sooner than a sandbox.
+            let open = self.usable().filter(|row| row.worker.tables.accepts_work());
+            let free = open.map(WorkerRow::idle);
+            demand.queued = free.fold(demand.queued, u32::saturating_sub);
+        }
         let current = demand.busy.saturating_add(demand.starting);
         let has_free_cpu = self
             .usable()
@@ -89,7 +96,8 @@ impl State {
             let paced = self.traffic.growth.limit(current, demand.queued, now);
             demand.limit = demand.limit.min(paced);
         }
-        let mut requested = demand.starts_needed().min(self.sandboxes_left(now));
+        let needed = demand.starts_needed().div_ceil(slots);
+        let mut requested = needed.min(self.sandboxes_left(now));
         let mut starts: Vec<(Arc<Worker>, u32)> = Vec::new();
         let saturated = self.saturated(now);
         let placement = self.place(requested, &[stalled.as_slice(), &saturated].concat(), now);
@@ -187,12 +195,14 @@ impl State {
         )
     }
 
+    /// Returns the demand, in slots.
     fn demand(&self, stalled: &[NodeId]) -> SandboxDemand {
+        let slots = self.slots();
         let starting = |row: &WorkerRow| {
             if stalled.contains(&row.worker.id) {
                 0
             } else {
-                row.starting + row.requested.starts
+                (row.starting + row.requested.starts).saturating_mul(slots)
             }
         };
         let rows = || self.rows.values();
@@ -265,7 +275,11 @@ impl State {
         // accumulate on one worker, and be lost with it.
         let only_preferred = !preferred.is_empty()
             && !reachable().any(|row| row.busy > 0 || (is_open(&row) && !lacks(&row)));
+        let slots = self.slots();
         let mut wanted = unplaced.max(1);
+        if slots > 1 {
+            wanted = u32::try_from(self.tickets.len()).unwrap_or(u32::MAX);
+        }
         if only_preferred {
             wanted = wanted.min(free().map(WorkerRow::idle).fold(0, u32::saturating_add));
         } else if unplaced > 0 {
@@ -295,7 +309,7 @@ impl State {
             pool: Arc::new(pools.on_demand.clone()),
             placement: self.settings.placement.clone(),
             wanted,
-            memory_mib: self.settings.memory_mib,
+            memory_mib: self.settings.memory_mib.div_ceil(slots),
             rejected_by: ids(&rejected),
             ejected: ids(&ejected),
             preferred,

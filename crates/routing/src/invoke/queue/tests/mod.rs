@@ -46,6 +46,7 @@ fn settings() -> VersionSettings {
         }),
         placement: None,
         memory_mib: 128,
+        slots: 1,
         sandboxes_max: None,
         init_wait_ms: 0,
         quota: Arc::default(),

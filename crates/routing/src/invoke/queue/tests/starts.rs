@@ -427,3 +427,46 @@ fn the_speed_of_a_burst_is_known_as_soon_as_invocations_end() {
     assert_eq!(starts(20, 20_000), 1, "always slow ones may wait for I/O");
     assert_eq!(starts(1, 500), 0, "one short invocation shows the speed");
 }
+
+/// Returns a queue with `count` waiting invocations of a version with 8 slots.
+fn shared_queue(count: usize) -> (Arc<VersionQueue>, Vec<AcquireResult>) {
+    let (queue, settings) = (
+        queue(),
+        VersionSettings {
+            slots: 8,
+            ..settings()
+        },
+    );
+    let acquire = |_| queue.acquire(&settings, Arrival::default(), LATER, NOW, [0, 0]);
+    let waiting = (0..count).map(acquire).collect();
+    (queue, waiting)
+}
+
+fn start_count(plan: &QueuePlan) -> u32 {
+    plan.starts.iter().map(|(_, count)| count).sum()
+}
+
+#[test]
+fn a_shared_sandbox_starts_for_as_many_invocations_as_it_has_slots() {
+    let ((queue, _waiting), all) = (shared_queue(9), [worker(1, 100, 4_096)]);
+    assert_eq!(start_count(&queue.plan(&all, &all, NOW).unwrap()), 2);
+    queue.on_shared(&all[0], SharedSandboxes { slots: 8, count: 2 });
+    queue.on_report(&all[0], free(0, 0), [2, 0], NOW);
+    assert_eq!(start_count(&queue.plan(&all, &all, NOW).unwrap()), 0);
+
+    // The runtime turns out to take one event at a time.
+    queue.on_shared(&all[0], SharedSandboxes { slots: 1, count: 2 });
+    queue.on_report(&all[0], free(0, 0), [0, 2], NOW);
+    assert!(start_count(&queue.plan(&all, &all, NOW).unwrap()) > 2);
+}
+
+#[test]
+fn free_slots_get_permits_and_no_further_sandbox() {
+    let ((queue, _waiting), all) = (shared_queue(6), [worker(1, 0, 4_096), worker(2, 9, 4_096)]);
+    queue.on_shared(&all[0], SharedSandboxes { slots: 8, count: 1 });
+    queue.on_report(&all[0], free(7, 0), [0, 1], NOW);
+    let plan = queue.plan(&all, &all, NOW).unwrap();
+    assert_eq!(start_count(&plan), 0);
+    let need = plan.need.unwrap();
+    assert_eq!((need.preferred, need.wanted), (vec![NodeId(1)], 6));
+}
