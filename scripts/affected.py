@@ -28,6 +28,7 @@ SERVICE_TESTS = {
     "hearth": ["lambda/test_invocation_records.py"],
     "kinesis": ["storage", "accounts", "iam/test_permission_sweep.py", "lambda/test_sources.py"],
     "kms": ["cluster/test_environments.py", "secretsmanager", "storage/test_storage_access.py"],
+    "lambda-web": ["lambda/test_web_functions.py"],
     "organizations": ["accounts"],
     "pipes": ["events"],
     "resourcegroupstaggingapi": ["iam/test_permission_sweep.py"],

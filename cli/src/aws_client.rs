@@ -60,6 +60,11 @@ impl AwsClient {
         &self.connection.url
     }
 
+    /// Returns the generator of URLs for the user, who may connect otherwise than this client does.
+    pub(crate) fn urls(&self) -> hearth_core::names::UrlBuilder<'_> {
+        self.connection.info.names.urls(self.url(), &self.region)
+    }
+
     pub(crate) fn region(&self) -> &str {
         &self.region
     }

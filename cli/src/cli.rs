@@ -109,6 +109,11 @@ pub(crate) enum Command {
     Why(crate::inspect::why::WhyArgs),
     /// Watch the nodes, the busiest functions and the latest failures, until Ctrl-C.
     Top(crate::inspect::top::TopArgs),
+    /// Deploy an HTTP server from its directory as a web function, and print its URL.
+    ///
+    /// It builds a Node.js, Next.js, FastAPI, Flask or Go project in a temporary copy. The server must
+    /// listen on the port in PORT. Requests move to the new code once its server has started.
+    Deploy(Box<crate::deploy::DeployArgs>),
     /// Run a deployed function from a local directory, and reload it whenever you save a change.
     Dev(crate::development::DevArgs),
     /// Run a deployed Python, Node.js or Java function under a debugger, without timeouts.

@@ -10,6 +10,7 @@ mod cluster_key;
 mod connection;
 mod context;
 mod credentials;
+mod deploy;
 mod development;
 mod distribution;
 mod doctor;
@@ -86,6 +87,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Console(args) => Box::pin(inspect::console::run(args)).await,
         Command::Why(args) => Box::pin(inspect::why::run(args)).await,
         Command::Top(args) => Box::pin(inspect::top::run(args)).await,
+        Command::Deploy(args) => Box::pin(deploy::run(*args)).await,
         Command::Dev(args) => development::dev(args).await,
         Command::Debug(args) => development::debug(args).await,
         Command::Layers { command } => layers::run(command).await,

@@ -84,6 +84,7 @@ impl ServiceRegistry {
             hearth_firehose::service(),
             hearth_iam::service(),
             hearth_kms::service(),
+            hearth_lambda_web::service(),
             hearth_logs::service(),
             hearth_organizations::service(),
             hearth_organizations::operator_service(),
@@ -183,7 +184,11 @@ impl ServiceRegistry {
         // Ignore all leading slashes, because HashiCorp Vault forwards a client's request to the
         // path `//`.
         let path = parts.uri.path().trim_start_matches('/');
-        // A path that starts with a date belongs to Lambda. Return `None`, because Lambda is the
+        if path.starts_with(hearth_lambda_web::PATH_PREFIX) {
+            let web = self.by_client_name(hearth_lambda_web::SERVICE);
+            return Some((web?, ServiceNameSource::Whole));
+        }
+        // Any other path that starts with a date belongs to Lambda. Return `None`, because Lambda is the
         // default service.
         if path.starts_with("20") && path.as_bytes().get(4) == Some(&b'-') {
             return None;

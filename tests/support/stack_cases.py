@@ -2036,6 +2036,8 @@ WITHOUT_CASE = {
         CloudFormation::WaitConditionHandle""",
     "an account has only one, which the stacks of this test would share": "ApiGateway::Account",
     "a second version needs new code; test_stack_safety.py has versions": "Lambda::Version",
+    "a revision needs code in a bucket; test_web_functions.py updates and rolls back all four": """
+        Lambda::ResourcePolicy Lambda::WebFunction Lambda::WebFunctionEndpoint Lambda::WebFunctionRevision""",
     "a second version needs a new revision; test_workflows.py has versions and aliases": """
         StepFunctions::StateMachineAlias StepFunctions::StateMachineVersion""",
     "each change runs a rotation by a function; test_secrets.py has rotations": "SecretsManager::RotationSchedule",

@@ -4,7 +4,7 @@
 mod api;
 pub(crate) mod console;
 mod explanation;
-mod text;
+pub(crate) mod text;
 pub(crate) mod top;
 pub(crate) mod why;
 mod workflow;
@@ -20,7 +20,7 @@ use crate::variable;
 /// The cluster and the credentials of a command.
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Cluster and credentials")]
-struct ConnectionArgs {
+pub(crate) struct ConnectionArgs {
     #[command(flatten)]
     target: TargetArgs,
     /// Use the cluster and the role of a profile of `hearth login`. [default: AWS_PROFILE, if it
@@ -39,7 +39,7 @@ impl ConnectionArgs {
         self.profile.clone().or(ambient)
     }
 
-    async fn connect(&self) -> anyhow::Result<AwsClient> {
+    pub(crate) async fn connect(&self) -> anyhow::Result<AwsClient> {
         if let Some(name) = self.profile() {
             return Box::pin(login::client(&name)).await;
         }

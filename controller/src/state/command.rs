@@ -20,9 +20,9 @@ use hearth_core::store::Transaction;
 use serde::{Deserialize, Serialize};
 
 /// The newest command level (version of the command set) that this release can read.
-pub const LEVEL: u32 = LATEST_PUBLISHED_LEVEL;
-/// The level that added `$LATEST.PUBLISHED`.
-const LATEST_PUBLISHED_LEVEL: u32 = 2;
+pub const LEVEL: u32 = SHARING_LEVEL;
+/// The level that added `$LATEST.PUBLISHED`, and the names of web functions' revisions.
+const SHARING_LEVEL: u32 = 2;
 /// The level of the first release. Every controller can read its commands.
 pub const FIRST_LEVEL: u32 = 1;
 
@@ -317,8 +317,9 @@ impl Command {
             Self::ChangeVersions { change, .. }
                 if matches!(**change, VersionChange::PublishLatest { .. }) =>
             {
-                LATEST_PUBLISHED_LEVEL
+                SHARING_LEVEL
             }
+            Self::CreateFunction { name, .. } if name.web_function().is_some() => SHARING_LEVEL,
             _ => FIRST_LEVEL,
         }
     }

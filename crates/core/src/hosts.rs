@@ -51,6 +51,8 @@ pub enum ResourceKind {
     FunctionUrl,
     /// The hosted pages of a user pool.
     UserPool,
+    /// An endpoint of a web function.
+    WebEndpoint,
     /// A bucket's website.
     Website,
 }
@@ -144,6 +146,7 @@ fn split_resource<'a>(name: &'a str, region: &str) -> Option<(ResourceKind, &'a 
         let kind = match label {
             "execute-api" => ResourceKind::Api,
             "lambda-url" => ResourceKind::FunctionUrl,
+            "lambda-web" => ResourceKind::WebEndpoint,
             "auth" if rest.split('.').next() == Some(region) => ResourceKind::UserPool,
             _ if label.starts_with("s3-website") => ResourceKind::Website,
             _ if label == "s3" || label.starts_with("s3-") => ResourceKind::Bucket,

@@ -44,6 +44,7 @@ pub mod tenant;
 pub mod usage;
 pub mod versions;
 pub mod vpc;
+pub mod web;
 pub mod worker_health;
 
 pub use arn::Arn;

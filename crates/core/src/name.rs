@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Error, ErrorCode};
 use crate::ids::{AccountId, IdError, Version, string_conversions};
 
-/// Name of a function: 1 to 64 letters, digits, `-` and `_`, unique in its account.
+/// Name of a function: 1 to 64 letters, digits, `-` and `_`, unique in its account. The function
+/// that runs a revision of a web function is named `NAME.REVISION`. No request can name it.
 #[derive(
     Clone,
     PartialEq,
@@ -30,6 +31,11 @@ impl FunctionName {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+
+    /// Returns the name of the web function, if this function runs one of its revisions.
+    pub fn web_function(&self) -> Option<&str> {
+        self.0.split_once('.').map(|(name, _)| name)
+    }
 }
 
 fn is_name(text: &str) -> bool {
@@ -42,7 +48,7 @@ fn is_name(text: &str) -> bool {
 impl FromStr for FunctionName {
     type Err = IdError;
     fn from_str(s: &str) -> Result<Self, IdError> {
-        if is_name(s) {
+        if s.splitn(2, '.').all(is_name) {
             Ok(Self(s.into()))
         } else {
             Err(IdError::function_name(s))
@@ -154,6 +160,9 @@ impl FunctionRef {
                 format!("Function not found: {arn}{qualifier}"),
             )
         };
+        if !is_name(name) {
+            return Err(unusual(name));
+        }
         Ok(Self {
             name: name.parse().map_err(|_| unusual(name))?,
             qualifier: qualifier

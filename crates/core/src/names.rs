@@ -33,8 +33,8 @@ pub const USER_POOL_PATH: &str = "/_aws/cognito-idp/";
 /// The labels that name Hearth's services in AWS's host names, separated by spaces.
 const SERVICE_LABELS: &str = "apigateway auth ce cloudcontrolapi cloudformation cognito-idp \
     control-kinesis data-kinesis ddb dynamodb ec2 ecr events execute-api firehose iam kinesis kms \
-    lambda lambda-url logs monitoring pipes queue s3 scheduler secretsmanager sns sqs ssm states \
-    stream-logs streaming-logs sts sync-states tagging xray";
+    lambda lambda-url lambda-web logs monitoring pipes queue s3 scheduler secretsmanager sns sqs \
+    ssm states stream-logs streaming-logs sts sync-states tagging xray";
 
 /// Whether a host name is `domain` itself or a name below it. Both are in lower case.
 pub fn is_under(host: &str, domain: &str) -> bool {
@@ -352,6 +352,15 @@ impl UrlBuilder<'_> {
             .unwrap_or_else(|| format!("https://{labels}.on.aws/"))
     }
 
+    /// Returns the URL of a web function's endpoint, without a trailing slash. It is never a path,
+    /// because web applications link to their root.
+    pub fn web_endpoint(&self, id: &str) -> String {
+        let labels = format!("{id}.lambda-web.{}", self.region);
+        let own = self.wildcard_base().map(|url| url.subdomain(&labels));
+        own.filter(|url| self.suits_client(url))
+            .unwrap_or_else(|| format!("https://{labels}.on.aws"))
+    }
+
     /// Returns the URL of a bucket's website, without a trailing slash.
     pub fn website(&self, bucket: &str) -> String {
         let labels = format!("{bucket}.s3-website");
@@ -396,6 +405,9 @@ impl UrlBuilder<'_> {
     fn equivalent(&self, host: &str) -> Option<String> {
         if let Some(id) = host.strip_suffix(&format!(".lambda-url.{}.on.aws", self.region)) {
             return Some(self.function(id).trim_end_matches('/').to_owned());
+        }
+        if let Some(id) = host.strip_suffix(&format!(".lambda-web.{}.on.aws", self.region)) {
+            return Some(self.web_endpoint(id));
         }
         let name = host.strip_suffix(".amazonaws.com")?;
         let regional = name.strip_suffix(self.region);

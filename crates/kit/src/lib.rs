@@ -78,6 +78,7 @@ mod target;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+pub mod throttle;
 pub mod timers;
 mod usage;
 pub mod uuid;

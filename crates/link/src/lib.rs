@@ -11,6 +11,7 @@ mod listener;
 mod local;
 #[cfg(test)]
 mod tests;
+pub mod web;
 
 use std::io;
 use std::time::Duration;

@@ -147,6 +147,16 @@ impl ErrorSummary {
                     text("ErrorMessage").unwrap_or_default(),
                 ))
             }
+            // The response of a web function starts with its status.
+            "web" => {
+                let status = String::from_utf8_lossy(response.get(..3)?);
+                let text = format!(
+                    "The server responded with the status {status}. Its log group may have more."
+                );
+                status
+                    .starts_with('5')
+                    .then(|| Self::new("ServerError", &text))
+            }
             "sqs" | "kinesis" | "dynamodb" => {
                 let count = parse()?["batchItemFailures"].as_array()?.len();
                 let text = format!("The handler reported {count} of the batch's items as failed.");

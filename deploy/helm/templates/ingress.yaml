@@ -12,7 +12,7 @@
 {{- end }}
 {{- /* A wildcard stands for one label. */}}
 {{- $hosts := list $host }}
-{{- range list "*" (printf "*.execute-api.%s" .Values.region) (printf "*.lambda-url.%s" .Values.region) "*.s3-website" }}
+{{- range list "*" (printf "*.execute-api.%s" .Values.region) (printf "*.lambda-url.%s" .Values.region) (printf "*.lambda-web.%s" .Values.region) "*.s3-website" }}
 {{- $hosts = append $hosts (printf "%s.%s" . $host) }}
 {{- end }}
 {{- $hosts = concat $hosts $ingress.extraHosts | uniq }}

@@ -187,13 +187,14 @@ pub(super) fn is_unaudited(operation: &str) -> bool {
 
 /// The operations that get no audit log line, because they are the bulk of the gateway's traffic.
 /// The first two are the requests to REST APIs and HTTP APIs, which have their own access logs.
-const INVOCATIONS: [&str; 6] = [
+const INVOCATIONS: [&str; 7] = [
     "ExecuteApi",
     "HttpApi",
     "Invoke",
     "InvokeAsync",
     "InvokeWithResponseStream",
     url::OPERATION,
+    hearth_lambda_web::INVOKE,
 ];
 
 /// A request's audit log line. It is written on drop, so a request whose client disconnected has a

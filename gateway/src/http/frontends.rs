@@ -17,7 +17,7 @@ use hyper::body::Incoming;
 use super::audit::AuditRecord;
 use super::body::{self, BodyLimits};
 use super::handler::{Client, HandledResponse, ResponseBody, full};
-use super::{failures, hosts, services, sockets, url};
+use super::{failures, hosts, services, sockets, url, web};
 use crate::app::App;
 use crate::platform;
 
@@ -141,10 +141,14 @@ pub(super) async fn handle(
     let opening = sockets::WebSocketHandshake::from_request(&mut parts);
     let serving = AssertUnwindSafe((frontend.serve)(&cx, Request::from_parts(parts, sent)));
     match serving.catch_unwind().await {
-        Ok(response) => {
-            let opened =
-                sockets::upgrade_if_accepted(app, &cx, client.connection, opening, response);
-            let mut handled = streamed(app, &cx, opened).await;
+        Ok(mut response) => {
+            let mut handled = if let Some(request) = response.extensions_mut().remove() {
+                handled_response(web::forward(app, &cx, client, request).await)
+            } else {
+                let opened =
+                    sockets::upgrade_if_accepted(app, &cx, client.connection, opening, response);
+                streamed(app, &cx, opened).await
+            };
             if stays {
                 set_keep_alive(handled.response.headers_mut());
             }

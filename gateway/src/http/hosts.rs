@@ -80,11 +80,12 @@ pub(super) fn is_tenant_site(app: &App, parts: &Parts) -> bool {
     matches!(classify(app, &host), Host::Resource(host) if host.kind != ResourceKind::Bucket)
 }
 
-/// Whether a request may be for a function URL, by its host or its path.
+/// Whether a request may be for a function URL or a web function, by its host or its path.
 pub(super) fn is_function_url(app: &App, uri: &Uri, headers: &HeaderMap) -> bool {
     let host = host_name(authority(uri, headers));
+    let kinds = [ResourceKind::FunctionUrl, ResourceKind::WebEndpoint];
     uri.path().starts_with(FUNCTION_URL_PATH)
-        || matches!(classify(app, &host), Host::Resource(host) if host.kind == ResourceKind::FunctionUrl)
+        || matches!(classify(app, &host), Host::Resource(host) if kinds.contains(&host.kind))
 }
 
 /// Returns the frontend and the account that a request names by its path or its headers alone.

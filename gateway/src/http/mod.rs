@@ -54,3 +54,4 @@ mod stack;
 pub(crate) mod trace;
 pub(crate) mod tracking;
 mod url;
+mod web;

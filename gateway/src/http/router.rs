@@ -19,7 +19,7 @@ use http::request::Parts;
 use http::{Method, Response, StatusCode};
 
 use super::console::sign_in::{SIGN_IN_LINK_PATH, SignInStep};
-use super::handler::HandledResponse;
+use super::handler::{HandledResponse, full};
 use super::hosts::{self, CustomDomainMarker, HostOwner};
 use super::proxy::{self, ProxyTarget};
 use super::{cors, frontends, origin, public, s3_events};
@@ -62,6 +62,8 @@ pub(super) enum Destination {
 pub(super) enum HostRejection {
     /// The host's owner has nothing at this URL.
     Forbidden,
+    /// No web function has an endpoint at this host.
+    NoEndpoint,
     /// Only the cluster's own names serve this URL.
     Misdirected,
     /// The gateway does not know all custom domains yet.
@@ -73,6 +75,13 @@ impl HostRejection {
     pub(super) fn respond(self, must_close: bool) -> HandledResponse {
         let (status, message) = match self {
             Self::Forbidden => (StatusCode::FORBIDDEN, "Forbidden"),
+            Self::NoEndpoint => {
+                let response = hearth_lambda_web::unknown_endpoint().map(full);
+                return HandledResponse {
+                    response,
+                    must_close,
+                };
+            }
             Self::Misdirected => (
                 StatusCode::MISDIRECTED_REQUEST,
                 "Only the cluster's own host names serve this URL. If this is one, the operator must add it to the gateways' option `names`.",
@@ -127,6 +136,15 @@ fn route_resource(
     let found = match resource.kind {
         ResourceKind::Bucket | ResourceKind::Website => return route_bucket(app, parts),
         _ if resource.id.contains('.') => None,
+        ResourceKind::WebEndpoint if !app.services.mirror.is_complete() => {
+            return Err(HostRejection::Unavailable);
+        }
+        ResourceKind::WebEndpoint => {
+            // A server trusts its host name, so no other domain may follow the endpoint's id.
+            let found =
+                by_host(hearth_lambda_web::SERVICE).filter(|_| resource.is_in_cluster_domain);
+            return found.ok_or(HostRejection::NoEndpoint);
+        }
         ResourceKind::Api => by_host("apigateway").or_else(|| by_host("apigatewayv2")),
         ResourceKind::UserPool if is_path_form(parts) => None,
         ResourceKind::UserPool => by_host(USER_POOLS),

@@ -341,13 +341,15 @@ pub(super) async fn streamed(
             Bytes::new(),
         ))
     };
-    Ok(started.map(|(head, first)| {
-        let body = StreamingBody {
-            running,
-            first,
-            is_cut: false,
-        };
-        respond(head, Either::Right(tonic::body::Body::new(body)))
+    Ok(started.map(|(head, first)| respond(head, streaming_body(running, first))))
+}
+
+/// Returns the body that consists of `first` and the invocation's further parts.
+pub(super) fn streaming_body(running: RunningInvocation, first: Bytes) -> ResponseBody {
+    Either::Right(tonic::body::Body::new(StreamingBody {
+        running,
+        first,
+        is_cut: false,
     }))
 }
 

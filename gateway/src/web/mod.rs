@@ -51,7 +51,13 @@ const OWN_REQUESTS_MAX: usize = 256;
 /// The path prefixes that identify the URLs of APIs and functions.
 const APPLICATION_PATHS: [&str; 2] = [API_PATH, FUNCTION_URL_PATH];
 /// The labels that identify the host names of APIs, functions and buckets.
-const APPLICATION_LABELS: [&str; 4] = [".execute-api.", ".lambda-url.", ".s3.", ".s3-website."];
+const APPLICATION_LABELS: [&str; 5] = [
+    ".execute-api.",
+    ".lambda-url.",
+    ".lambda-web.",
+    ".s3.",
+    ".s3-website.",
+];
 const DENIED: &str = "The gateway may not connect to this address.";
 
 /// The outbound client of a gateway.

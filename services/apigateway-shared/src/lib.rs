@@ -8,7 +8,7 @@
 //!   policies see them. [`domains`]: default endpoints, custom domains and their mappings.
 //! - [`access`]: the permissions for management operations.
 //! - [`authorizer`]: the results of Lambda authorizers, and their cache.
-//! - [`paths`]: path templates and their matching. [`throttle`]: rate limits.
+//! - [`paths`]: path templates and their matching.
 //! - [`openapi`]: the extensions that documents of both versions have.
 //! - [`jwt`]: client tokens. [`deflate`]: the compression of stored definitions.
 //! - [`access_log`]: delivery of access logs to log groups. [`metrics`]: CloudWatch metrics.
@@ -29,6 +29,5 @@ pub mod openapi;
 pub mod paths;
 pub mod roles;
 pub mod services;
-pub mod throttle;
 pub mod vtl;
 pub mod web;

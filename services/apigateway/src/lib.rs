@@ -43,10 +43,10 @@ use hearth_apigateway_shared::access::tagged;
 use hearth_apigateway_shared::access_log::{self, AccessLogs};
 use hearth_apigateway_shared::authorizer::AuthorizerCache;
 use hearth_apigateway_shared::jwt::IssuerKeyCache;
-use hearth_apigateway_shared::throttle::RateLimiters;
 use hearth_aws_protocol::model::{Model, Operation};
 use hearth_aws_protocol::shape::Location;
 use hearth_aws_protocol::validate::{Violation, reject_violations, violations};
+use hearth_kit::throttle::RateLimiters;
 use hearth_kit::{Error, InputMembers, Service};
 
 /// The API as AWS's model describes it.

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use hearth_apigateway_shared::throttle::RateLimit;
 use hearth_aws_protocol::cors::CorsRule;
+use hearth_kit::throttle::RateLimit;
 use serde_json::Value;
 
 use crate::documents::{MemberMap, pairs, text, texts};

@@ -40,8 +40,11 @@ pub struct Finding {
 }
 
 /// The resource type that each of SAM's types needs.
-const SAM_TYPES: [(&str, &str); 8] = [
+const SAM_TYPES: [(&str, &str); 11] = [
     ("Function", "AWS::Lambda::Function"),
+    ("WebFunction", "AWS::Lambda::WebFunction"),
+    ("CapacityProvider", "AWS::Lambda::CapacityProvider"),
+    ("NetworkConnector", "AWS::Lambda::NetworkConnector"),
     ("Api", "AWS::ApiGateway::RestApi"),
     ("HttpApi", "AWS::ApiGatewayV2::Api"),
     ("SimpleTable", "AWS::DynamoDB::Table"),

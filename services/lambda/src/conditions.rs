@@ -92,6 +92,8 @@ pub(crate) fn tags<'a>(cx: &'a Context, arn: Arn<'a>) -> TagsFuture<'a> {
             ("event-source-mapping", id) => cx.tags::<Mapping>(id).await,
             ("code-signing-config", id) => cx.tags::<SigningConfig>(id).await,
             ("capacity-provider", name) => cx.tags::<CapacityProvider>(name).await,
+            // The service `lambda-web` knows these.
+            ("web-function", _) => Ok(None),
             _ => Ok(Some(Tags::new())),
         }
     })

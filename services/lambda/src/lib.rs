@@ -75,6 +75,7 @@ mod uploads;
 mod urls;
 mod versions;
 mod vpc;
+pub mod web;
 
 use std::sync::LazyLock;
 

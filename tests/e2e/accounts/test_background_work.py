@@ -34,6 +34,7 @@ NOT_SWEPT = {
     **dict.fromkeys(["apigateway", "apigatewayv2", "ce", "cloudtrail"], "it writes the cluster's own records"),
     **dict.fromkeys(["hearth", "iam", "kms", "organizations"], "it updates and expires documents, and calls nothing"),
     **dict.fromkeys(["firehose", "logs"], "its deliveries are admitted like those of rules, but merge any backlog"),
+    "lambda-web": "a job checks or removes one revision that a request named, so no backlog forms",
     "sqs": "a move task calls nothing, and has a test of its own",
 }
 

@@ -158,7 +158,7 @@ TYPES = {
     "user",
     "userpool",
 }
-NAMESPACES = {"stepfunctions": "states"}
+NAMESPACES = {"lambda-web": "lambda", "stepfunctions": "states"}
 ACTIONS = {"Invoke": "InvokeFunction", "InvokeWithResponseStream": "InvokeFunction", "ReEncrypt": "ReEncryptTo"}
 
 

@@ -11,11 +11,25 @@ import grpc
 import pytest
 
 from support.errors import refused
-from support.harness import BOOTSTRAP, ROLE, ROOT, RUNTIMES, Cluster, active, create, invoke, invoke_ok, until, zipped
+from support.harness import (
+    BOOTSTRAP,
+    ROLE,
+    ROOT,
+    RUNTIMES,
+    Cluster,
+    active,
+    create,
+    hearth,
+    invoke,
+    invoke_ok,
+    until,
+    zipped,
+)
 from support.iam import TRUST
 from support.images import ENTRY, NAME, PASSWORD
 from support.registry import INDEX, MANIFEST, Authority, Builder, Registry, TokenServer, htpasswd, layer, run
 from support.snapstart import RESEEDS, SNAP_START, cold_start, settled
+from support.urls import ask
 
 INVALID = "InvalidParameterValueException"
 
@@ -169,6 +183,16 @@ def test_an_image_trusts_the_cluster_under_awss_names(place, name, sandbox):
     uri = place.push("python", "fn/python:one")
     place.create(name, uri, ImageConfig={"Command": ["app.fetch"]}, Tags={"hearth:sandbox": sandbox})
     assert invoke(place.client, name, '"https://lambda.us-east-1.amazonaws.com/_hearth/endpoint"')[1] == 200
+
+
+def test_the_server_of_an_image_is_a_web_function(place, name):
+    place.builder.build(
+        name, app("web"), base="base", cmd=["python3", "-m", "http.server", "8080"], workdir="/function"
+    )
+    deploy = ["deploy", "--name", name, "--image", place.push(name, f"fn/{name}:one"), "--port", "8080"]
+    assert b'TAG = "web"' in ask(hearth(place.cluster, *deploy).stdout.strip(), "/app.py").body
+    url = hearth(place.cluster, *deploy, "--command", "python3 -m http.server $PORT -d /").stdout.strip()
+    assert b'TAG = "web"' in ask(url, "/function/app.py").body
 
 
 @pytest.mark.parametrize(

@@ -72,6 +72,7 @@ const MAY_ALSO: &[(&str, &str)] = &[
         "services/lambda",
         "aws-client node oci-registry proto records routing",
     ),
+    ("services/lambda-web", "lambda link"),
     ("services/logs", "logstore node proto records routing"),
     ("services/organizations", "iam node"),
     ("services/pipes", "events lambda"),

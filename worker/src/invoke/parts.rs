@@ -95,6 +95,17 @@ pub(crate) struct PartSender {
 }
 
 impl PartSender {
+    /// Waits until no caller waits for the response any more.
+    pub(crate) async fn closed(&self) {
+        loop {
+            let more = self.window.more.notified();
+            if self.window.state.lock().is_closed {
+                return;
+            }
+            more.await;
+        }
+    }
+
     /// Sends a part in chunks, as soon as there is credit for them. Does nothing once no caller
     /// waits for it.
     pub(crate) async fn send(&self, mut payload: Bytes, content_type: &str) {

@@ -97,7 +97,7 @@ impl Sandbox {
             is_wanted: invocation.log_tail,
         };
         self.push_lines(lines, now);
-        let log_tail = match current.share {
+        let log_tail = match current.share.filter(|_| self.has_request_tails()) {
             Some(_) => self.log.take_request_tail(&invocation.request_id),
             None => self.log.take_tail(),
         };

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::logs::sink::LinePosition;
-use futures::future::{join, join3};
+use futures::future::{Fuse, join, join3};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use hearth_core::architecture::{ARM64, NATIVE};
@@ -36,6 +36,7 @@ use crate::rules::pool::retirement_time;
 use crate::rules::starts::StartOwner;
 use crate::runtime_api::{self, ContainerCredentials};
 use crate::runtimes::environment::EnvironmentInputs;
+use crate::runtimes::web;
 use crate::sandbox::driver::{DriverError, SandboxSpec, StartedSandbox};
 use crate::sandbox::hosts::HOST_NAME;
 use crate::sandbox::private::SandboxNetwork;
@@ -132,7 +133,10 @@ pub(super) async fn create(
     let config = &sandbox.pool.version.config;
     let clock = &engine.node_env.clock;
     let began = clock.monotonic_us();
-    let extensions = package.extensions().await;
+    let is_web = sandbox.pool.key.function.web_function().is_some();
+    let mut extensions = package.extensions().await;
+    // Web functions have no extensions. The Web Adapter in an image would compete for the events.
+    extensions.retain(|_| !is_web);
     let credentials = credentials(engine, sandbox);
     let provided = credentials.as_ref();
     let (mut spec, base) = specify(engine, sandbox, &package, &extensions, provided).await?;
@@ -151,7 +155,7 @@ pub(super) async fn create(
         sandbox.set_pack(&base.pack);
     }
     let is_debugged = engine.sources.development.add_debugger(sandbox, &mut spec);
-    let may_be_prepared = !is_debugged && !sandbox.pool.has_snap_start();
+    let may_be_prepared = !is_debugged && !is_web && !sandbox.pool.has_snap_start();
     let usable = base.as_ref().filter(|_| may_be_prepared);
     let has_cache = usable.is_some_and(|base| engine.add_start_cache(sandbox, base, &mut spec));
     let prepared = engine.prepared_for(&spec, usable, has_cache);
@@ -425,8 +429,10 @@ async fn specify(
             ENVIRONMENT_IS_ENCRYPTED.to_owned(),
         ));
     }
+    let web = web::settings(key, config).map_err(|detail| reject(Reason::NotRunnable, detail))?;
     let endpoints = engine.sources.endpoint.sdk_endpoints();
     let inputs = EnvironmentInputs {
+        web: web.map(|web| sandbox.launched.web.get_or_init(|| web)),
         key,
         version,
         region: &engine.settings.region,
@@ -521,6 +527,9 @@ pub(super) async fn keep(engine: &Engine, sandbox: &Arc<Sandbox>, started: Start
     let mut exit = control.wait();
     let (mut api_ended, mut log_ended) = (false, false);
     let mut pacing = std::pin::pin!(sandbox.pace_init(&**control).fuse());
+    let web = sandbox.launched.web.get();
+    let web = web.map(|web| Box::pin(runtime_api::web::serve(sandbox, &**control, web)).fuse());
+    let mut web = web.unwrap_or_else(Fuse::terminated);
     let report = loop {
         let alarm = sandbox.arm();
         let now = sandbox.clock.monotonic_us();
@@ -531,6 +540,7 @@ pub(super) async fn keep(engine: &Engine, sandbox: &Arc<Sandbox>, started: Start
             () = &mut log, if !log_ended => log_ended = true,
             () = tokio::time::sleep(pause), if alarm.is_some() => sandbox.on_alarm(),
             () = &mut pacing => {}
+            () = &mut web => {}
             () = &mut beside, if !beside_ended => beside_ended = true,
             () = sandbox.wake.notified() => {
                 if let Some(hub) = sandbox.log.hub() {

@@ -16,7 +16,7 @@ use crate::code::{CodeDir, CodeError, CodeStore};
 use crate::endpoint::{TrustRequest, TrustStores};
 use crate::runtime_api::fault::FunctionFailure;
 use crate::runtimes::environment::{EnvironmentInputs, SandboxOrigin, environment};
-use crate::runtimes::{EntryError, PackError, RuntimePacks};
+use crate::runtimes::{EntryError, PackError, RuntimePacks, web};
 use crate::sandbox::driver::Mount;
 
 /// The path of the layers in the sandbox.
@@ -141,14 +141,19 @@ impl Package {
             }
             Self::Image(image) => {
                 let (dir, overrides) = (image.clone(), ImageOverrides::from_config(config));
+                let command = inputs.web.and_then(|_| web::argv(config));
                 let read = move || {
                     dir.read_config()
                         .map(|file| (overrides.resolve_process(&file), file.env))
                 };
                 let read = hearth_node::blocking::run(read).await;
                 let read = read.map_err(|error| ProgramError::Platform(error.to_string()))?;
-                let (process, env) =
+                let (mut process, env) =
                     read.map_err(|error| ProgramError::Platform(error.user_message()))?;
+                if let Some(argv) = command {
+                    let working_dir = process.map_or_else(|| "/".into(), |own| own.working_dir);
+                    process = Some(Process { argv, working_dir });
+                }
                 let java_home = env.iter().find_map(|one| one.strip_prefix("JAVA_HOME="));
                 let java_home = java_home.map(str::to_owned);
                 let env = environment(inputs, SandboxOrigin::Image(&env));
@@ -183,7 +188,9 @@ async fn archive(
     if let Some(dir) = sources.development.code_dir(inputs.key) {
         mounts[0].source = dir;
     }
-    let argv = if config.runtime.as_deref() == Some("go1.x") {
+    let argv = if let Some(argv) = inputs.web.and_then(|_| web::argv(config)) {
+        Ok(argv)
+    } else if config.runtime.as_deref() == Some("go1.x") {
         // This retired runtime runs on an OS-only substitute, and its program is the handler.
         Ok(vec![
             code_target.join(handler).to_string_lossy().into_owned(),

@@ -116,6 +116,8 @@ pub(crate) struct LaunchResources {
     pub(super) start_cache: OnceLock<Arc<crate::code::CodeDir>>,
     /// The isolation with which the sandbox was created.
     pub(super) settings: OnceLock<crate::catalog::SandboxSettings>,
+    /// The settings of the HTTP server, if the sandbox is a web function's.
+    pub(crate) web: OnceLock<hearth_core::web::ServerSettings>,
     /// Whether the function's isolation, or its code under `hearth dev` or `hearth debug`, changed
     /// after the sandbox was created.
     pub(crate) is_outdated: AtomicBool,
@@ -232,6 +234,12 @@ impl Sandbox {
         self.slots > 1
     }
 
+    /// Whether a log tail has only its own request's lines. A web function's has all, because only
+    /// the start of its revision asks for one.
+    pub(super) fn has_request_tails(&self) -> bool {
+        self.is_shared() && self.launched.web.get().is_none()
+    }
+
     /// Makes the sandbox's task check the deadlines at `at_us`, unless it does so earlier.
     fn check_at(&self, inner: &mut SandboxInner, at_us: u64) {
         let times = &mut inner.times;
@@ -288,8 +296,9 @@ impl Sandbox {
             let _ = waiting.send(delivery);
             return Ok(receiver);
         }
-        let step = inner.state.on(Event::NextCalled);
-        if step.is_err() && !inner.is_sharing() {
+        // Harmless: Only a shared sandbox may ask in any other state, and the others are rejected.
+        let step = inner.state.on(Event::NextCalled).ok();
+        if step.is_none() && !inner.is_sharing() {
             return Err(RuntimeApiRejection::InvalidState);
         }
         // With one slot, a new request replaces the last one, whose response may have been cut off.
@@ -299,9 +308,7 @@ impl Sandbox {
 
         if inner.is_sharing() {
             self.dispatch(&mut inner, now, &mut todo);
-        } else if let Ok(step) = step
-            && step.outcome != Step::Ready
-        {
+        } else if let Some(step) = step.filter(|step| step.outcome != Step::Ready) {
             inner.state = step.next;
         } else if inner.snap_start.is_template() {
             self.on_template_runtime_ready(&mut inner);
@@ -353,7 +360,7 @@ impl Sandbox {
             todo.permit = inner.requests.at_work.take();
             todo.pool.idle = todo.permit.is_some();
         }
-        if self.is_shared() {
+        if self.has_request_tails() {
             self.log.begin_tail(false);
         }
         if let Some(invocation) = inner.take_first() {
@@ -458,7 +465,7 @@ impl Sandbox {
         delivery.invocation_id = share.map(|share| share.invocation_id);
 
         // The tail of an unshared sandbox's first invocation includes the output of the init phase.
-        if self.is_shared() && invocation.log_tail {
+        if self.has_request_tails() && invocation.log_tail {
             self.log.begin_request_tail(&invocation.request_id);
         } else if !self.is_shared() && inner.times.init_us.is_none() && taken_us == now {
             self.log.begin_tail(invocation.log_tail);

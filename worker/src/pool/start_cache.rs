@@ -144,6 +144,7 @@ impl Engine {
         let config = pack
             .start_cache
             .as_ref()
+            .filter(|_| key.function.web_function().is_none())
             .filter(|_| self.sources.driver.can_prepare() && !version.config.has_snap_start())?;
         let digest = cache_key(&pack.identity(), config.runs_code, key, version);
         if let Some(cache) = self.sources.code.find(digest) {

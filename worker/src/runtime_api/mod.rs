@@ -6,6 +6,7 @@ mod extensions;
 pub(crate) mod fault;
 mod serve;
 mod snap_start;
+pub(crate) mod web;
 
 use std::sync::Arc;
 

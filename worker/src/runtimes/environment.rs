@@ -30,6 +30,8 @@ pub(crate) struct EnvironmentInputs<'a> {
     pub(crate) credentials: Option<&'a RoleCredentials>,
     /// The URLs at which the function reaches AWS's APIs.
     pub(crate) endpoints: &'a SdkEndpoints,
+    /// The settings of a web function's server.
+    pub(crate) web: Option<&'a hearth_core::web::ServerSettings>,
 }
 
 /// The source of a sandbox's root file system. Each source contributes its own environment
@@ -221,6 +223,9 @@ pub(crate) fn environment(
             }
         }
     }
+    if let Some(settings) = inputs.web {
+        super::web::adapt_environment(&mut env, inputs.key, settings, origin);
+    }
     env.into_iter().collect()
 }
 
@@ -270,6 +275,7 @@ mod tests {
             "2030/01/02/f[$LATEST]ab".parse().unwrap(),
         );
         let inputs = EnvironmentInputs {
+            web: None,
             key: &key,
             version: &version,
             region: "us-east-1",
@@ -388,6 +394,7 @@ mod tests {
             version.config.runtime = Some(recipe.name.clone());
             version.config.handler = None;
             let inputs = EnvironmentInputs {
+                web: None,
                 key: &key,
                 version: &version,
                 region: "us-east-1",
@@ -423,6 +430,7 @@ mod tests {
         let own = |own: &[&str]| {
             let own: Vec<String> = own.iter().map(|one| (*one).to_owned()).collect();
             let inputs = EnvironmentInputs {
+                web: None,
                 key: &key,
                 version: &version,
                 region: "us-east-1",

@@ -24,6 +24,7 @@ mod smoke_test;
 pub(crate) mod start_cache;
 mod suites;
 pub mod system;
+pub(crate) mod web;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;

@@ -2,7 +2,7 @@
 //! plan throttling and quotas are not hard limits, and are applied on a best-effort basis."
 //! <https://docs.aws.amazon.com/apigateway/latest/developerguide/api-gateway-api-usage-plans.html>
 
-use hearth_apigateway_shared::throttle::{RateLimit, RateLimiters};
+use hearth_kit::throttle::{RateLimit, RateLimiters};
 use serde_json::Value;
 
 use super::exchange::Exchange;

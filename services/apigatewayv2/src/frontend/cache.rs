@@ -3,7 +3,7 @@
 
 use hearth_apigateway_shared::authorizer::AuthorizerCache;
 use hearth_apigateway_shared::jwt::IssuerKeyCache;
-use hearth_apigateway_shared::throttle::RateLimiters;
+use hearth_kit::throttle::RateLimiters;
 
 /// The cached state of one stage.
 #[derive(Debug, Default)]

@@ -5,6 +5,7 @@ use hearth_core::name::FunctionName;
 use hearth_kit::{Context, Error};
 use hearth_logs::records::{self, RecordQuery};
 use hearth_records::{InvocationRecord, Record, RecordGroup};
+use hearth_routing::FunctionContext;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -40,6 +41,10 @@ pub(crate) async fn list(
         check_function(cx, ACTION, name).await?;
         let invalid = |_| Error::validation(format!("{name} is not the name of a function."));
         functions.push(name.parse().map_err(invalid)?);
+        // A web function stands for the functions that run its revisions.
+        let catalog = &cx.part::<FunctionContext>().catalog;
+        let all = catalog.function_names(cx.account()).into_iter();
+        functions.extend(all.filter(|one| one.web_function() == Some(name)));
     }
     let mut access = FunctionAccess::new(cx, ACTION);
     if functions.is_empty() {

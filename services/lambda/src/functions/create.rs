@@ -5,6 +5,7 @@ use hearth_aws_protocol::ApiError;
 use hearth_core::control::ControlRequest;
 use hearth_core::function::{CodeRef, FunctionConfig, PackageType};
 use hearth_core::ids::Version;
+use hearth_core::name::FunctionRef;
 use hearth_core::provider::PUBLISH_TO_NEEDS_PROVIDER;
 use hearth_kit::{Context, TransactionBuilder};
 
@@ -24,13 +25,22 @@ use crate::{
 
 pub(crate) async fn handle(
     cx: &Context,
-    mut input: CreateFunctionRequest,
+    input: CreateFunctionRequest,
 ) -> Result<FunctionConfiguration, ApiError> {
     let function = function_named(cx, &input.function_name, None)?;
     if function.qualifier.is_some() {
         let name = input.function_name.as_str();
         return Err(crate::rules::qualified_name(name));
     }
+    Box::pin(create(cx, function, input)).await
+}
+
+/// Creates `function`, whatever name the request has.
+pub(crate) async fn create(
+    cx: &Context,
+    function: FunctionRef,
+    mut input: CreateFunctionRequest,
+) -> Result<FunctionConfiguration, ApiError> {
     let publishes_latest = input.publish_to.is_some();
     if publishes_latest && input.capacity_provider_config.is_none() {
         return Err(invalid(PUBLISH_TO_NEEDS_PROVIDER));

@@ -53,7 +53,7 @@ pub(crate) async fn handle(
     })
 }
 
-async fn delete(cx: &Context, function: &FunctionRef) -> Result<(), ApiError> {
+pub(crate) async fn delete(cx: &Context, function: &FunctionRef) -> Result<(), ApiError> {
     let (account, name) = owned(function);
     let key = FunctionKey {
         account: account.clone(),

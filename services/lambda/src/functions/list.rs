@@ -128,7 +128,33 @@ pub(crate) async fn tagged(cx: &Context) -> Result<Vec<TaggedResource>, ApiError
     }
 }
 
+/// Reads the next functions, without those that run the revisions of web functions.
 async fn page_after(
+    cx: &Context,
+    mut after: Option<FunctionName>,
+    limit: usize,
+) -> Result<(Vec<Function>, bool), ApiError> {
+    /// The smallest page for skipping revisions, of which one web function has 50.
+    const SKIP: usize = 50;
+    let (mut visible, mut size) = (Vec::new(), limit);
+    loop {
+        let (page, more) = read_page(cx, after, size).await?;
+        after = page.last().map(|last| last.name.clone());
+        let (length, before) = (page.len(), visible.len());
+        visible.extend(
+            page.into_iter()
+                .filter(|one| one.name.web_function().is_none()),
+        );
+        if !more || visible.len() >= limit || visible.len() - before == length {
+            let more = more || visible.len() > limit;
+            visible.truncate(limit);
+            return Ok((visible, more));
+        }
+        size = limit.max(SKIP);
+    }
+}
+
+async fn read_page(
     cx: &Context,
     after: Option<FunctionName>,
     limit: usize,

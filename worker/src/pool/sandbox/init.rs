@@ -36,6 +36,9 @@ impl Sandbox {
     /// Returns the time limit of the init phase. A restore phase has the usual one.
     pub(crate) fn init_timeout_us(&self, usual_us: u64) -> u64 {
         let timeout_us = self.pool.timeout_us();
+        // The wait for a web function's server ends earlier, with a better error.
+        let web_s = self.launched.web.get().map(|web| 3 * web.start_timeout_s);
+        let usual_us = usual_us.max(u64::from(web_s.unwrap_or(0)) * 1_000_000);
         let is_long = self.initialization() != InitializationType::OnDemand && !self.is_restoring();
         init_limit_us(self.is_taken(), is_long, timeout_us, usual_us)
     }

@@ -331,6 +331,7 @@ impl SandboxControl for LinuxControl {
         let network = killer.network()?;
         let socket = socket_inside(network).await?;
         let stream = socket.connect((Ipv4Addr::LOCALHOST, port).into()).await?;
+        stream.set_nodelay(true)?;
         Ok(Box::new(stream))
     }
 }
