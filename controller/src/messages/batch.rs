@@ -51,10 +51,12 @@ impl MessageLogService {
         }
 
         let (mut plan, mut leases, now) = (Plan::default(), Vec::new(), self.now());
+        let mut planned_bytes = 0;
         for (at, operation) in batch.operations.into_iter().enumerate() {
             match operation.operation {
                 Some(Operation::Append(append)) => {
-                    let commands = self.append_commands(batch.group, append.messages, now);
+                    let commands =
+                        self.append_commands(batch.group, append.messages, &mut planned_bytes, now);
                     for (command, payload) in commands.into_iter().flatten() {
                         plan.add(at, command, payload);
                     }
@@ -93,16 +95,19 @@ impl MessageLogService {
     }
 
     /// Returns the commands that append all of these messages, or `None` if one is not accepted.
+    /// Their size is added to `planned_bytes`, so that a batch cannot exceed a quota.
     // Harmless: the messages' own calls return the error.
     fn append_commands(
         &self,
         group: u32,
         messages: Vec<pb::AppendMessageRequest>,
+        planned_bytes: &mut u64,
         now: UnixMs,
     ) -> Option<Vec<(Command, Bytes)>> {
         let command = |request| {
             let (message, payload) = self.new_message(request, now).ok()?;
-            let room = self.log.check(&message).ok()?;
+            let room = self.log.check(&message, *planned_bytes).ok()?;
+            *planned_bytes += message.bytes();
             let is_in_group = self.log.group_of(&message.target) == group as usize;
             is_in_group.then_some((Command::Append { message, room, now }, payload))
         };

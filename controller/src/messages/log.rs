@@ -136,20 +136,32 @@ impl MessageLog {
         message: &NewMessage,
     ) -> Result<GroupCapacity, AppendRejection> {
         // Harmless: the second check below returns the rejection.
-        if let Ok(capacity) = self.check(message) {
+        if let Ok(capacity) = self.check(message, 0) {
             return Ok(capacity);
         }
         // Catch up and check again, because space may have been freed by commands that this
         // controller has not applied yet. Errors are ignored: a group without a leader is checked
         // as it is.
         join_all(self.groups.iter().map(|group| group.consensus.read_index())).await;
-        self.check(message)
+        self.check(message, 0)
     }
 
     /// Does the same as [`Self::available_space`], with the state that this controller has now.
-    pub(super) fn check(&self, message: &NewMessage) -> Result<GroupCapacity, AppendRejection> {
+    /// `planned_bytes` precede the message in its batch, and count as if they were its target's.
+    pub(super) fn check(
+        &self,
+        message: &NewMessage,
+        planned_bytes: u64,
+    ) -> Result<GroupCapacity, AppendRejection> {
         let at = self.group_of(&message.target);
-        let (mut here, mut elsewhere) = (LogUsage::default(), LogUsage::default());
+        let mut elsewhere = LogUsage::default();
+        let mut here = LogUsage {
+            bytes: planned_bytes,
+            of_account: planned_bytes,
+            of_kind: planned_bytes,
+            of_queue: planned_bytes,
+            of_queues: planned_bytes,
+        };
         for (n, group) in self.groups.iter().enumerate() {
             let held = group.consensus.read(|m| m.group().held(&message.target));
             let sum = if n == at { &mut here } else { &mut elsewhere };

@@ -376,7 +376,8 @@ impl Consensus<MessageMachine> {
     }
 
     /// Commits commands that lease messages: one `Change`, or a batch with a `Receive`. It waits for
-    /// the outcome for at most `timeout`, which may be longer than the request timeout.
+    /// the outcome for at most `timeout`, which may be longer than the request timeout. A `Receive`
+    /// that is proposed twice also leases other messages, which then wait for the end of that lease.
     pub(super) async fn commit_leases(
         &self,
         commands: &[(Command, Bytes)],

@@ -194,6 +194,22 @@ def test_a_rejected_delivery_is_seen_and_attempted_again(cluster, aws, role):
     until(is_run, "the function gets the message", every=0.5)
 
 
+def test_a_batch_does_not_exceed_the_quota_of_its_queue(cluster):
+    sqs = cluster.client(service="sqs")
+    url = sqs.create_queue(QueueName="exact.fifo", Attributes={"FifoQueue": "true"})["QueueUrl"]
+
+    def message(number):
+        return {"MessageBody": "x" * 50_000, "MessageGroupId": "g", "MessageDeduplicationId": str(number)}
+
+    with pytest.raises(ClientError, match="RequestThrottled"):
+        for number in range(400):
+            sqs.send_message(QueueUrl=url, **message(number))
+    sqs.delete_message(QueueUrl=url, ReceiptHandle=sqs.receive_message(QueueUrl=url)["Messages"][0]["ReceiptHandle"])
+    entries = [{"Id": str(number), **message(number)} for number in range(400, 410)]
+    assert len(sqs.send_message_batch(QueueUrl=url, Entries=entries)["Successful"]) == 1
+    sqs.purge_queue(QueueUrl=url)
+
+
 def test_full_queues_reject_messages_and_hold_up_nothing_else(cluster, aws, role):
     """Nobody receives their messages, as behind consumers that are paused."""
     sqs, (paused, _), (other, _) = cluster.client(service="sqs"), queue(aws, "paused"), queue(aws, "other")
