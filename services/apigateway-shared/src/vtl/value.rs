@@ -22,7 +22,7 @@ const ENTRY: usize = 8;
 const ENTRY_BYTES: usize = 80;
 /// The overhead of a list or a map, in bytes.
 const LIST_BYTES: usize = 96;
-const MAP_BYTES: usize = 320;
+const MAP_BYTES: usize = 448;
 
 #[derive(Clone, Debug)]
 pub(super) enum Value {
