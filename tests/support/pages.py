@@ -168,12 +168,13 @@ class Reader:
 
 
 @contextlib.contextmanager
-def new_reader(tmp_path):
+def new_reader(tmp_path, runtimes=("python3.11",)):
     """A reader in namespaces of their own, whose cluster stops at the end."""
-    # The runtime is there already, because the namespace has no network to install it from.
-    (tmp_path / "lib/hearth/runtimes/python3.11").mkdir(parents=True)
-    script = """ip link set lo up
-        mount --bind -o ro "$1/python3.11" lib/hearth/runtimes/python3.11
+    # The runtimes are there already, because the namespace has no network to install them from.
+    for runtime in runtimes:
+        (tmp_path / "lib/hearth/runtimes" / runtime).mkdir(parents=True)
+    script = f"""ip link set lo up
+        for runtime in {" ".join(runtimes)}; do mount --bind -o ro "$1/$runtime" "lib/hearth/runtimes/$runtime"; done
         mount --rbind lib /var/lib
         echo ready
         exec cat"""

@@ -27,7 +27,7 @@ def prepared_reader(tmp_path_factory):
     # `hearth up` and pip would download these.
     shutil.copytree(RUNTIMES / "criu", path / "lib/hearth/runtimes/criu", symlinks=True)
     sdk = pathlib.Path(aws_durable_execution_sdk_python.__file__).parent
-    with new_reader(path) as reader:
+    with new_reader(path, ["python3.11", "nodejs22.x"]) as reader:
         shutil.copytree(sdk, reader.checkout / "checkout" / sdk.name)
         reader.install("hearth", HEARTH)
         reader.run("export PATH=$PWD/.venv/bin:$PATH")
