@@ -84,7 +84,8 @@ pub(crate) fn summary(
     cx: &Context,
     function_name: &str,
     function: &WebFunction,
-    (name, endpoint): (&String, &Endpoint),
+    name: &str,
+    endpoint: &Endpoint,
 ) -> FunctionEndpointSummary {
     let routes = function.routes(endpoint).into_iter();
     let weights = routes.map(|(revision, weight)| RevisionWeight {
@@ -109,7 +110,7 @@ pub(crate) fn summary(
             cx.scope(),
             &format!("{function_name}/endpoint/{name}"),
         )),
-        endpoint_name: Some(name.clone()),
+        endpoint_name: Some(name.to_owned()),
         description: endpoint.description.clone(),
         endpoint_type: Some(HOME_REGION.to_owned()),
         domain_name: url.split_once("://").map(|(_, host)| host.to_owned()),
@@ -147,8 +148,8 @@ pub(crate) fn summary(
 /// Returns the description of an endpoint as one of the three responses that have the same members.
 macro_rules! describe {
     ($response:ident, $cx:expr, $function_name:expr, $function:expr, $name:expr) => {{
-        let endpoint = (&$name.to_owned(), $function.endpoint($name)?);
-        let own = summary($cx, $function_name, $function, endpoint);
+        let endpoint = $function.endpoint($name)?;
+        let own = summary($cx, $function_name, $function, $name, endpoint);
         $response {
             function_arn: Some(names::arn($cx.scope(), $function_name)),
             regional_endpoints: Some(regional_endpoints($cx, own.clone())),
@@ -266,7 +267,7 @@ pub(crate) async fn list(
     ];
     let found = functions::read(cx, &input.function_name).await?;
     let items = found.value.endpoints.iter().map(|(name, endpoint)| {
-        let own = summary(cx, &found.name, &found.value, (name, endpoint));
+        let own = summary(cx, &found.name, &found.value, name, endpoint);
         let fields = [
             &own.auth_type,
             &own.auto_deployment_mode,

@@ -94,7 +94,7 @@ pub(crate) async fn create(
             .map(|one| revisions::summary(cx, name, one)),
         endpoint: endpoints
             .next()
-            .map(|one| endpoints::summary(cx, name, &function, one)),
+            .map(|(key, endpoint)| endpoints::summary(cx, name, &function, key, endpoint)),
         tags: Some(tags),
     })
 }
