@@ -6,7 +6,7 @@ import pytest
 
 from support.accounts import create_account
 from support.harness import until
-from support.principals import ACCOUNT, allow, create_role, create_user, error_of
+from support.principals import ACCOUNT, allow, create_role, create_user, deny, error_of, is_denied
 from support.resources import create_queue, web_server
 from support.workflows import Workflows, chain, create_connection, task
 
@@ -104,3 +104,21 @@ def test_a_response_is_authorized_for_the_resource_that_has_the_task(cluster, fl
     assert [respond(own), respond(own)] == ["", "TaskTimedOut"]
     flows.api.send_task_success(taskToken=other, output="2")
     assert [flows.output(execution) for execution in executions] == [1, 2]
+
+
+def test_the_tags_of_a_resource_can_deny_a_response(cluster, flows, name):
+    activity = flows.api.create_activity(name=name, tags=[{"key": "env", "value": "prod"}])["activityArn"]
+    flows.start(flows.create(chain(Work=task(activity))))
+    token = flows.api.get_activity_task(activityArn=activity)["taskToken"]
+
+    def on_tag(operator, value):
+        return {"Condition": {operator: {"aws:ResourceTag/env": value}}}
+
+    for statements, is_allowed in [
+        ([allow(**on_tag("StringEquals", "prod"))], True),
+        ([allow(**on_tag("StringNotEquals", "prod"))], False),
+        ([allow(), deny(**on_tag("StringEquals", "prod"))], False),
+        ([allow(), deny(**on_tag("StringEquals", "test"))], True),
+    ]:
+        worker = create_user(cluster, *statements).stepfunctions
+        assert is_denied(worker.send_task_heartbeat, taskToken=token) != is_allowed, statements

@@ -84,6 +84,10 @@ static ACTIONS: LazyLock<BTreeMap<String, Action>> = LazyLock::new(|| {
 });
 
 impl Action {
+    fn has_key(&self, key: &str) -> bool {
+        self.keys.iter().any(|entry| includes(entry, key))
+    }
+
     fn find(name: &str) -> Option<&'static Self> {
         ACTIONS.get(&name.to_ascii_lowercase())
     }
@@ -152,7 +156,11 @@ impl Request<'_> {
         GLOBAL.contains(&key.as_str())
             || self.is_claim(&key)
             || match Action::find(self.action) {
-                Some(action) => action.keys.iter().any(|entry| includes(entry, &key)),
+                // The reference gives some actions no resource, although AWS authorizes them for one.
+                Some(action) if action.resources.is_empty() && !self.resource.contains('*') => {
+                    includes(RESOURCE_TAGS, &key) || action.has_key(&key)
+                }
+                Some(action) => action.has_key(&key),
                 None => {
                     key.split(':').next() == Some(self.service())
                         || TAGS.iter().any(|entry| includes(entry, &key))
