@@ -262,7 +262,7 @@ pub(super) fn holds<T: Tree>(
     root: &T::Node,
     here: &T::Node,
 ) -> Result<bool, T::Error> {
-    tree.spend(0, 0)?;
+    tree.spend(1, 0)?;
     match filter {
         Filter::Or(filters) | Filter::And(filters) => {
             let decisive = matches!(filter, Filter::Or(_));
