@@ -115,7 +115,10 @@ fn lifecycle(value: &Value) -> Value {
         for (name, value) in rule.as_object().into_iter().flatten() {
             let (parent, name) = match name.as_str() {
                 "ExpirationInDays" => (&mut expiration, "Days"),
-                "ExpirationDate" => (&mut expiration, "Date"),
+                "ExpirationDate" => {
+                    expiration.insert("Date".to_owned(), with_time_zone(value));
+                    continue;
+                }
                 "ExpiredObjectDeleteMarker" if value == false => continue,
                 name @ "ExpiredObjectDeleteMarker" => (&mut expiration, name),
                 name @ ("ObjectSizeGreaterThan"
@@ -156,6 +159,14 @@ fn lifecycle(value: &Value) -> Value {
     json!({ "Rules": rules.into_iter().flatten().map(rule).collect::<Vec<_>>() })
 }
 
+/// Adds UTC to a date without a time zone, as CDK writes it.
+fn with_time_zone(date: &Value) -> Value {
+    match date.as_str().and_then(|date| date.split_once('T')) {
+        Some((day, time)) if !time.contains(['Z', '+', '-']) => format!("{day}T{time}Z").into(),
+        _ => date.clone(),
+    }
+}
+
 /// Converts a transition of a lifecycle rule to S3's form.
 fn transition(value: &Value, is_noncurrent: bool) -> Value {
     let days = if is_noncurrent {
@@ -167,7 +178,7 @@ fn transition(value: &Value, is_noncurrent: bool) -> Value {
     let class = text(&value["StorageClass"]).to_uppercase();
     json!({
         days: value["TransitionInDays"],
-        "Date": value["TransitionDate"],
+        "Date": with_time_zone(&value["TransitionDate"]),
         "NewerNoncurrentVersions": value["NewerNoncurrentVersions"],
         "StorageClass": class,
     })
@@ -327,7 +338,7 @@ mod tests {
                 "L",
                 json!({"Rules": [{
                     "NoncurrentVersionTransitions": [{"StorageClass": "GLACIER", "TransitionInDays": 90}],
-                    "Transition": {"StorageClass": "Glacier", "TransitionDate": "2030-01-01T00:00:00Z"},
+                    "Transition": {"StorageClass": "Glacier", "TransitionDate": "2030-01-01T00:00:00"},
                 }]}),
                 "<Rule><Filter><Prefix></Prefix></Filter><NoncurrentVersionTransition><NoncurrentDays>90</NoncurrentDays><StorageClass>GLACIER</StorageClass></NoncurrentVersionTransition><Transition><Date>2030-01-01T00:00:00Z</Date><StorageClass>GLACIER</StorageClass></Transition></Rule>",
             ),

@@ -268,6 +268,29 @@ fn check_actions(rule: &LifecycleRule) -> S3Result<()> {
     Ok(())
 }
 
+fn check_transition(class: Option<&TransitionStorageClass>, days: Option<i32>) -> S3Result<()> {
+    const CLASSES: [&str; 6] = [
+        TransitionStorageClass::DEEP_ARCHIVE,
+        TransitionStorageClass::GLACIER,
+        TransitionStorageClass::GLACIER_IR,
+        TransitionStorageClass::INTELLIGENT_TIERING,
+        TransitionStorageClass::ONEZONE_IA,
+        TransitionStorageClass::STANDARD_IA,
+    ];
+    if !class.is_some_and(|class| CLASSES.contains(&class.as_str())) {
+        let classes = CLASSES.join(", ");
+        return Err(s3_error!(
+            MalformedXML,
+            "The StorageClass of a transition must be one of {classes}"
+        ));
+    }
+    if days.is_some_and(|days| days < 0) {
+        let text = "'Days' in Transition action must be a nonnegative integer";
+        return Err(s3_error!(InvalidArgument, "{text}"));
+    }
+    Ok(())
+}
+
 fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
     let (old, expiration) = (&rule.noncurrent_version_expiration, &rule.expiration);
     let is_empty = old.as_ref().is_some_and(|old| {
@@ -302,6 +325,19 @@ fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
             return Err(s3_error!(InvalidRequest, "{text}"));
         }
     }
+    for one in rule.transitions.iter().flatten() {
+        if one.days.is_some() == one.date.is_some() {
+            return Err(s3_error!(
+                MalformedXML,
+                "A transition must have either Days or a Date"
+            ));
+        }
+        check_transition(one.storage_class.as_ref(), one.days)?;
+    }
+    for one in rule.noncurrent_version_transitions.iter().flatten() {
+        check_transition(one.storage_class.as_ref(), one.noncurrent_days)?;
+    }
+
     let transitions = rule.transitions.iter().flatten().map(|one| &one.date);
     let dates = transitions.chain(expiration.as_ref().map(|one| &one.date));
     let mut dates = dates.flatten().cloned().map(OffsetDateTime::from);
@@ -356,6 +392,23 @@ mod tests {
             ("<Filter/><Expiration><Days>7</Days></Expiration>", ""),
             ("<Expiration><Days>7</Days></Expiration>", "MalformedXML"),
             ("<Filter/><NoncurrentVersionExpiration/>", "MalformedXML"),
+            (
+                "<Filter/><Transition><Days>0</Days><StorageClass>GLACIER</StorageClass></Transition>",
+                "",
+            ),
+            (
+                "<Filter/><Transition><Days>-1</Days><StorageClass>GLACIER</StorageClass></Transition>",
+                "InvalidArgument",
+            ),
+            (
+                "<Filter/><Transition><Days>0</Days><StorageClass>NOPE</StorageClass></Transition>",
+                "MalformedXML",
+            ),
+            (
+                "<Filter/><Transition><StorageClass>GLACIER</StorageClass></Transition>",
+                "MalformedXML",
+            ),
+            ("<Filter/><NoncurrentVersionTransition/>", "MalformedXML"),
             (
                 "<Filter><Prefix/><ObjectSizeGreaterThan>5</ObjectSizeGreaterThan></Filter>",
                 "MalformedXML",
