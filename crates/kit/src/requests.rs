@@ -289,7 +289,7 @@ structures! { (Debug, Default, Deserialize)
         #[serde(default, rename = "Subnets", alias = "SecurityGroups")] all: Vec<NetworkResource>,
     }
     /// A parameter of SSM.
-    Parameter { value: String }
+    Parameter { value: String, #[serde(rename = "Type")] kind: String }
     /// The output of [`PutEvents`].
     PutEventsResponse { failed_entry_count: u32, #[serde(default)] entries: Vec<EntryResult> }
     /// The output of [`GetQueueAttributes`].

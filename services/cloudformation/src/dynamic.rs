@@ -100,7 +100,12 @@ async fn read(cx: &Context, reference: &str) -> Result<String, CallError> {
                 name: rest,
                 with_decryption: service == "ssm-secure",
             };
-            Ok(cx.send(&request).await.map_err(named)?.parameter.value)
+            let parameter = cx.send(&request).await.map_err(named)?.parameter;
+            if service == "ssm" && parameter.kind == "SecureString" {
+                let text = format!("Non-secure ssm prefix was used for secure parameter {rest}");
+                return Err(CallError::new("ValidationError", text, 400));
+            }
+            Ok(parameter.value)
         }
         "secretsmanager" => {
             // An ARN has colons of its own: `arn:aws:secretsmanager:region:account:secret:name`.

@@ -156,3 +156,11 @@ def test_a_missing_dynamic_reference_is_named(cluster, name, reference):
     stack, text = Stack(Services(cluster), name), "{{resolve:" + reference + "}}"
     stack.expect({"Resources": {"Topic": resource("SNS::Topic", DisplayName=text)}}, "ROLLBACK_COMPLETE")
     assert re.search(f"Cannot resolve {re.escape(text)}: .*HandlerErrorCode: NotFound", stack.failures()[0])
+
+
+def test_a_plain_reference_to_a_secure_parameter_is_rejected(cluster, name):
+    api = Services(cluster)
+    api("ssm").put_parameter(Name=name, Value="secret", Type="SecureString")
+    stack, text = Stack(api, name), "{{resolve:ssm:" + name + "}}"
+    stack.expect({"Resources": {"Topic": resource("SNS::Topic", DisplayName=text)}}, "ROLLBACK_COMPLETE")
+    assert f"secure parameter {name}" in stack.failures()[0]
