@@ -96,10 +96,13 @@ impl PythonTranslator {
 }
 
 /// Returns the interpreter of an installed runtime, with that runtime's own libraries. `None` if the
-/// runtime is missing, or this user cannot read it.
+/// runtime is missing, has no translator, or this user cannot read it.
 // Harmless: after an error in a path, the translator in the cache is used.
 fn runtime_python(root: &Path) -> Option<Command> {
     let root = std::path::absolute(root).ok()?;
+    if !root.join(PACKAGES_DIR).join("samtranslator").is_dir() {
+        return None;
+    }
     let triple = format!("{}-linux-gnu", std::env::consts::ARCH);
     let libraries = root.join("usr/lib").join(triple);
     let loaders =
@@ -159,8 +162,9 @@ async fn cached_packages() -> anyhow::Result<PathBuf> {
         .arg("-RT")
         .arg(installed)
         .arg(copy.path())
-        .status()
-        .await?;
+        .kill_on_drop(true)
+        .status();
+    let copied = tokio::time::timeout(TIMEOUT, copied).await??;
     ensure!(
         copied.success(),
         "the packages cannot be copied to {}",

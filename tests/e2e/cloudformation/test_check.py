@@ -58,6 +58,10 @@ CASES = {
         function(Environment={"Variables": {"AWS_REGION": "x", "URL": "https://example.com"}}),
         "AWS_REGION",
     ),
+    "a long timeout beside a role from outside": (
+        function(Timeout=1000, Role="arn:aws:iam::000000000000:role/any"),
+        "timeout",
+    ),
     "more provisioned concurrency than the account has": (
         resource(
             "Lambda::Version",
@@ -300,3 +304,21 @@ def test_a_check_needs_no_root_and_no_network_and_leaves_nothing():
         done = subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, timeout=60)
         assert (done.stdout, done.stderr) == ("t.json: 0 rejected, 0 ignored, 0 different\n", "")
         assert sorted(path.name for path in folder.iterdir()) == ["hearth", "t.json"]
+
+
+def test_a_policy_that_cannot_be_checked_hides_nothing(tmp_path):
+    def check(export, timeout):
+        document = allow("dynamodb:GetItem")
+        document["Statement"][0]["Resource"] = {"Fn::ImportValue": export}
+        policy = resource("IAM::Policy", PolicyName="own", Roles=[ref("Role")], PolicyDocument=document)
+        attached = resource(
+            "IAM::RolePolicy", PolicyName=ref("Policy"), RoleName=ref("Policy"), PolicyDocument=allow("*")
+        )
+        resources = {"Role": ROLE, "Policy": policy, "Function": function(Timeout=timeout) | {"DependsOn": "Policy"}}
+        resources |= {"Attached": attached} if export == "table" else {}
+        return findings(write(tmp_path / "t.json", {"Resources": resources}))
+
+    generated = "Data:ExportsOutputFnGetAttNotes5BB3582FArnA2B257F5"
+    assert summarize(check(generated, 3)) == [("Policy", "different")]
+    assert summarize(rejections(check("table", 5000))) == [("Function", "rejected")]
+    assert any(one["verdict"] == "unchecked" and "Attached" in one["message"] for one in check("table", 3))

@@ -229,11 +229,12 @@ fn assumed_parameter(cx: &Context, name: &str, rules: &Value) -> String {
 pub(super) fn assumed_value(account: &str, name: &str) -> String {
     let mut name = name.to_ascii_lowercase();
     name.retain(|c| c.is_ascii_alphanumeric());
+    // The exports that CDK generates end with a hash.
+    let hash_digits = if name.contains("exportsoutput") { 8 } else { 0 };
+    let is_arn = name[..name.len() - hash_digits].ends_with("arn");
     match () {
-        () if name.contains("role") && name.ends_with("arn") => {
-            format!("arn:aws:iam::{account}:role/{name}")
-        }
-        () if name.ends_with("arn") => format!("arn:aws:sns:us-east-1:{account}:{name}"),
+        () if name.contains("role") && is_arn => format!("arn:aws:iam::{account}:role/{name}"),
+        () if is_arn => format!("arn:aws:sns:us-east-1:{account}:{name}"),
         // Version 1 of the CDK splits this parameter of each asset.
         () if name.starts_with("assetparameters") && name.contains("s3versionkey") => {
             format!("assets/||{name}")

@@ -25,6 +25,23 @@ struct Failure {
     is_not_found: bool,
 }
 
+impl Failure {
+    /// Whether a role or a policy that is missing or incomplete can be the cause.
+    fn may_concern_access(&self) -> bool {
+        const WORDS: [&str; 7] = [
+            "access",
+            "authoriz",
+            "denied",
+            "permission",
+            "polic",
+            "principal",
+            "role",
+        ];
+        let lowercase = self.message.to_lowercase();
+        self.is_not_found || WORDS.iter().any(|word| lowercase.contains(word))
+    }
+}
+
 /// Whether a value names an AWS managed policy that does not exist. Users cannot create one.
 fn has_unknown_aws_policy(value: &Value) -> bool {
     value.as_str().and_then(unknown_aws_policy).is_some()
@@ -38,7 +55,7 @@ impl DryRun<'_> {
         &self,
         declared: DeclaredResource<'_>,
         kind: &'static ResourceType,
-        properties: &Properties,
+        properties: &mut Properties,
     ) -> Result<(), Error> {
         let (name, token) = (declared.name, self.run.cx.uuid());
         let first = self.create(declared, kind, &token, properties.values.clone());
@@ -46,6 +63,10 @@ impl DryRun<'_> {
             return Ok(());
         };
         self.report.explain(name);
+        // Most types need their role, so an attempt without it would fail for that reason.
+        if !failure.may_concern_access() {
+            properties.accept_roles();
+        }
 
         let mut attempts = vec![
             properties.without_guesses(),
@@ -110,7 +131,10 @@ impl DryRun<'_> {
         let mut missing = declared.explicit_dependencies();
         // A custom resource may create what another resource needs, but cannot make it valid.
         missing.retain(|name| failure.is_not_found || self.report.is_explained(name));
-        missing.extend(all.into_iter().filter(is_of_iam).cloned());
+        missing.retain(|name| !is_of_iam(&name));
+        if failure.may_concern_access() {
+            missing.extend(all.into_iter().filter(is_of_iam).cloned());
+        }
         missing.retain(|name| {
             self.assumptions.borrow().has(name) || self.reduced.borrow().contains(name)
         });
@@ -129,6 +153,7 @@ impl DryRun<'_> {
         let Failure { message, .. } = failure;
         let is_explained = causes.iter().any(|one| self.report.is_explained(one));
         if is_explained || self.report.is_incomplete(advisor.name) {
+            self.report.omit(advisor.name);
             return;
         }
 

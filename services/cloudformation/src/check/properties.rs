@@ -52,6 +52,18 @@ impl Properties {
         ReducedProperties { values, ..reduced }
     }
 
+    /// Takes the ARNs of roles as they are, instead of as guesses.
+    pub(super) fn accept_roles(&mut self) {
+        let is_role = |arn: Arn<'_>| arn.service == "iam" && arn.resource.starts_with("role/");
+        self.guesses.retain(|guess| {
+            !guess
+                .value
+                .as_str()
+                .and_then(Arn::parse)
+                .is_some_and(is_role)
+        });
+    }
+
     /// Removes each whole property that has a guess.
     pub(super) fn without_guessed_properties(&self) -> ReducedProperties {
         let mut reduced = self.without_guesses();

@@ -66,6 +66,8 @@ pub(super) struct Report<'a> {
     explained: RefCell<BTreeSet<String>>,
     /// The resources with a part that cannot be read.
     incomplete: RefCell<BTreeSet<String>>,
+    /// The resources whose failure has no finding, because it may follow from another one.
+    omitted: RefCell<BTreeSet<String>>,
 }
 
 impl<'a> Report<'a> {
@@ -76,6 +78,7 @@ impl<'a> Report<'a> {
             findings: RefCell::default(),
             explained: RefCell::default(),
             incomplete: RefCell::default(),
+            omitted: RefCell::default(),
         }
     }
 
@@ -218,7 +221,20 @@ impl<'a> Report<'a> {
         incomplete.contains(self.source(name)) || incomplete.contains(RESOURCES)
     }
 
+    /// Notes that the failure of a resource gets no finding.
+    pub(super) fn omit(&self, name: &str) {
+        self.omitted.borrow_mut().insert(name.to_owned());
+    }
+
     pub(super) fn into_outcome(self, outputs: Option<StackOutputs>) -> StackOutcome {
+        // After a rejection, the user checks again, and then sees what it has hidden.
+        let is_rejected = |finding: &Finding| finding.verdict == Verdict::Rejected;
+        let omitted = Vec::from_iter(self.omitted.take()).join(", ");
+        if !omitted.is_empty() && !self.findings.borrow().iter().any(is_rejected) {
+            let message =
+                format!("These need a resource that the check could not create: {omitted}.");
+            self.add_section(RESOURCES, Verdict::Unchecked, &message);
+        }
         StackOutcome {
             findings: self.findings.into_inner(),
             outputs,

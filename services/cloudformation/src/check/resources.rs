@@ -172,7 +172,8 @@ impl DryRun<'_> {
             .cloned();
         artifacts::replace_code(kind.name, &mut properties.values);
         properties.add_outside_references(self.run.physical().values());
-        self.create_and_report(declared, kind, &properties).await?;
+        self.create_and_report(declared, kind, &mut properties)
+            .await?;
 
         let created = self
             .run
