@@ -21,22 +21,38 @@ struct StackFunction {
     name: String,
 }
 
-/// Returns the name of the function that has `text` as its name, or else as its logical id. If there
-/// is none, it returns `text`, because the records of a deleted function remain.
-pub(super) async fn function_name(client: &AwsClient, text: &str) -> anyhow::Result<String> {
+/// The meaning of the value of `--function`.
+#[derive(Debug)]
+pub(super) enum FunctionLookup {
+    /// It is a name. The function may not exist, because the records of a deleted one remain.
+    Name,
+    /// It is the logical id of the function with this name.
+    LogicalId(String),
+    /// It is a name, or a logical id in a stack that the caller may not read.
+    Ambiguous,
+}
+
+/// Finds the function that has `text` as its name, or else as its logical id.
+pub(super) async fn look_up(client: &AwsClient, text: &str) -> anyhow::Result<FunctionLookup> {
+    if text.contains('/') && !text.starts_with("arn:") {
+        bail!(
+            "{text:?} is not the name or the logical id of a function. For a construct of CDK, join the parts of its path after the stack, as in ApiHandler for Shop/Api/Handler"
+        );
+    }
     if !text.chars().all(|c| c.is_ascii_alphanumeric()) {
-        return Ok(text.to_owned());
+        return Ok(FunctionLookup::Name);
     }
     let path = format!("/2015-03-31/functions/{text}/configuration");
     let response = client.lambda(Method::GET, &path, String::new()).await?;
     if response.status().is_success() {
-        return Ok(text.to_owned());
+        return Ok(FunctionLookup::Name);
     }
-    let mut found = stack_functions(client).await?;
+    let (mut found, is_complete) = stack_functions(client).await?;
     found.retain(|function| has_id(&function.logical_id, text));
     match found.as_slice() {
-        [] => Ok(text.to_owned()),
-        [function] => Ok(function.name.clone()),
+        [] if is_complete => Ok(FunctionLookup::Name),
+        [] => Ok(FunctionLookup::Ambiguous),
+        [function] => Ok(FunctionLookup::LogicalId(function.name.clone())),
         several => {
             let choices = several.iter().map(|StackFunction { stack, name, .. }| {
                 let (stack, name) = (escape(stack), escape(name));
@@ -56,15 +72,19 @@ fn has_id(logical_id: &str, id: &str) -> bool {
     })
 }
 
-/// Returns the functions of all stacks that the caller may read.
-async fn stack_functions(client: &AwsClient) -> anyhow::Result<Vec<StackFunction>> {
+/// Returns the functions of all stacks that the caller may read, and whether it may read them all.
+async fn stack_functions(client: &AwsClient) -> anyhow::Result<(Vec<StackFunction>, bool)> {
     let mut functions = Vec::new();
-    for stack in list(client, "Action=DescribeStacks").await? {
+    let stacks = list(client, "Action=DescribeStacks").await?;
+    let mut is_complete = stacks.is_some();
+    for stack in stacks.into_iter().flatten() {
         let Some(stack) = stack.member("StackName")? else {
             continue;
         };
         let query = format!("Action=ListStackResources&StackName={stack}");
-        for resource in list(client, &query).await? {
+        let resources = list(client, &query).await?;
+        is_complete &= resources.is_some();
+        for resource in resources.into_iter().flatten() {
             if resource.member("ResourceType")? == Some("AWS::Lambda::Function")
                 && let Some(logical_id) = resource.member("LogicalResourceId")?
                 && let Some(name) = resource.member("PhysicalResourceId")?
@@ -77,12 +97,12 @@ async fn stack_functions(client: &AwsClient) -> anyhow::Result<Vec<StackFunction
             }
         }
     }
-    Ok(functions)
+    Ok((functions, is_complete))
 }
 
-/// Returns the items of a list of CloudFormation. A list that is denied, or whose stack has just been
-/// deleted, is empty.
-async fn list(client: &AwsClient, query: &str) -> anyhow::Result<Vec<xml::Element>> {
+/// Returns the items of a list of CloudFormation, or `None` if access is denied. The list of a stack
+/// that has just been deleted is empty.
+async fn list(client: &AwsClient, query: &str) -> anyhow::Result<Option<Vec<xml::Element>>> {
     let headers = [("content-type", "application/x-www-form-urlencoded")];
     let (mut items, mut next) = (Vec::new(), String::new());
     for _ in 0..PAGES_MAX {
@@ -91,8 +111,8 @@ async fn list(client: &AwsClient, query: &str) -> anyhow::Result<Vec<xml::Elemen
         let code = xml::first_text(&body, "Code").unwrap_or_default();
         match status {
             StatusCode::OK => {}
-            StatusCode::FORBIDDEN => break,
-            _ if code == "ValidationError" => break,
+            StatusCode::FORBIDDEN => return Ok(None),
+            _ if code == "ValidationError" => return Ok(Some(Vec::new())),
             _ => bail!("CloudFormation responded with {status} {}", escape(&code)),
         }
         // The elements are the response, its result, the list and the items.
@@ -100,12 +120,14 @@ async fn list(client: &AwsClient, query: &str) -> anyhow::Result<Vec<xml::Elemen
         let lists = results.into_iter().flat_map(|result| result.children);
         items.extend(lists.flat_map(|list| list.children));
         let Some(token) = xml::first_text(&body, "NextToken") else {
-            break;
+            return Ok(Some(items));
         };
         let token = utf8_percent_encode(&token, NON_ALPHANUMERIC);
         next = format!("&NextToken={token}");
     }
-    Ok(items)
+    bail!(
+        "there are too many stacks or resources to search for a logical id. Use the function's name"
+    )
 }
 
 #[cfg(test)]

@@ -7,8 +7,9 @@ use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 
 use super::api::{self, Invocation};
+use super::logical_id::{self, FunctionLookup};
 use super::text::{Screen, is_control};
-use super::{ConnectionArgs, explanation, logical_id, workflow};
+use super::{ConnectionArgs, explanation, workflow};
 use crate::aws_client::AwsClient;
 use crate::show;
 
@@ -53,10 +54,17 @@ pub(crate) struct WhyArgs {
     connection: ConnectionArgs,
 }
 
+const LOGICAL_ID_ADVICE: &str = " To use a logical id, you need cloudformation:ListStacks, DescribeStacks and ListStackResources.";
+
 pub(crate) async fn run(mut args: WhyArgs) -> anyhow::Result<()> {
     let client = args.connection.connect().await?.in_cluster_region();
+    let mut advice = "";
     if let Some(function) = &mut args.function {
-        *function = logical_id::function_name(&client, function).await?;
+        match logical_id::look_up(&client, function).await? {
+            FunctionLookup::Name => {}
+            FunctionLookup::LogicalId(name) => *function = name,
+            FunctionLookup::Ambiguous => advice = LOGICAL_ID_ADVICE,
+        }
     }
     let mut screen = Screen::for_stdout();
     if let Some(arn) = args.request_id.take_if(|id| id.starts_with("arn:")) {
@@ -76,7 +84,7 @@ pub(crate) async fn run(mut args: WhyArgs) -> anyhow::Result<()> {
     }
     let response = find_soon(&client, &args)
         .await?
-        .with_context(|| not_found(&args))?;
+        .with_context(|| not_found(&args) + advice)?;
     if args.json {
         screen.text = escaped_json(&response);
     } else {
@@ -148,7 +156,7 @@ fn not_found(args: &WhyArgs) -> String {
              - It belongs to another account, or your policies do not allow its function.\n\
              `hearth why --function NAME` explains the latest failure of a function."
         ),
-        (None, Some(name)) => format!("no failure of a function {name:?} is recorded: it had none, or has another name. `hearth top` shows the active functions."),
+        (None, Some(name)) => format!("no failure of a function {name:?} is recorded. A logical id works while its stack exists, and a name must be complete. `hearth top` shows the active functions."),
         (None, None) => "no failure is recorded for the functions that you may see. To explain a success, give its request id, which the function's log shows.".to_owned(),
     }
 }

@@ -246,6 +246,9 @@ def test_why_finds_a_function_by_its_logical_id(cluster):
     request_id = fail(cluster, first)
     assert request_id in hearth(cluster, "why", "--function", "Checkout").stdout
 
+    outsider = create_user(cluster, allow(["hearth:*", "logs:*"]))
+    assert "you need cloudformation:ListStacks" in run_as(outsider, "why", "--function", "Checkout").stderr
+
     second = deploy("second", "Checkout886CB40B")
     rejection = hearth(cluster, "why", "--function", "Checkout", check=False)
     assert rejection.returncode and f"--function {first}" in rejection.stderr
