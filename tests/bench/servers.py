@@ -151,7 +151,7 @@ class Servers(contextlib.ExitStack):
 
     def bench(self, *arguments):
         """Starts a server of the program `bench`. Returns its process id and its address."""
-        process = self.start([HEARTH.with_name("bench"), *arguments], stdout=subprocess.PIPE)
+        process = self.start([ROOT / "target/release/bench", *arguments], stdout=subprocess.PIPE)
         return process.pid, process.stdout.readline().decode().strip()
 
     def echo(self):
