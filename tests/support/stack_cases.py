@@ -94,6 +94,16 @@ def each(name, build):
     return tuple(build(value) for value in both(name))
 
 
+# EventBridge uses the keys of buses and archives as itself.
+KEY_POLICY = {
+    "Version": "2012-10-17",
+    "Statement": [
+        {"Effect": "Allow", "Principal": principal, "Action": "kms:*", "Resource": "*"}
+        for principal in ({"AWS": f"arn:aws:iam::{ACCOUNT}:root"}, {"Service": "events.amazonaws.com"})
+    ],
+}
+
+
 def shared_template():
     """Two of each resource that the cases refer to and do not change."""
     services = ("lambda", "events", "apigateway", "scheduler", "pipes", "logs", "firehose", "sns", "states")
@@ -108,7 +118,7 @@ def shared_template():
             ("Role", role, att),
             ("Queue", resource("SQS::Queue"), att),
             ("Topic", resource("SNS::Topic"), ref),
-            ("Key", resource("KMS::Key"), att),
+            ("Key", resource("KMS::Key", KeyPolicy=KEY_POLICY), att),
             ("Bucket", resource("S3::Bucket"), ref),
             ("Logs", resource("Logs::LogGroup"), att),
             ("Policy", resource("IAM::ManagedPolicy", PolicyDocument=allow("sqs:*")), ref),
@@ -840,10 +850,11 @@ EVENTS = [
         {
             "Description": TEXTS,
             "EventPattern": ({"source": ["a"]}, {"source": ["b"]}),
+            "KmsKeyIdentifier": both("Key"),
             "RetentionDays": (1, 2),
         },
         support={"B": resource("Events::EventBus", Name=unique("bus"))},
-        skipped={PARENT: "ArchiveName SourceArn", MISSING: "KmsKeyIdentifier"},
+        skipped={PARENT: "ArchiveName SourceArn"},
     ),
     Case(
         "Scheduler::Schedule",
@@ -1414,10 +1425,7 @@ OTHERS = [
         CONNECTION,
         lambda api, id, _: {**api("events").describe_connection(Name=id), "ConnectionArn": None, "SecretArn": None},
         {"AuthParameters": (api_key("other"),), "Description": TEXTS, "Name": NAMES},
-        skipped={
-            "changes only with other properties": "AuthorizationType",
-            MISSING: "KmsKeyIdentifier",
-        },
+        skipped={"changes only with other properties": "AuthorizationType"},
     ),
     Case(
         "IAM::UserToGroupAddition",

@@ -8,7 +8,7 @@
 use hearth_aws_protocol::types::Blob;
 
 use crate::requests::{Decrypt, Encrypt, GenerateDataKey};
-use crate::{CallError, Context};
+use crate::{CallError, Context, Error};
 
 /// The KMS action that a request needs on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,6 +84,49 @@ impl Context {
         match result {
             Err(failure) if failure.code != "DryRunOperationException" => Err(failure),
             Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Like [`Self::check_key`], for a resource that may have no key, and whose API has no error codes
+    /// for keys. `context` is the only entry of the encryption context.
+    ///
+    /// # Errors
+    /// `AccessDeniedException` with the reason, or `ServiceUnavailable` if a retry may succeed.
+    pub async fn authorize_key(
+        &self,
+        service: &str,
+        key: Option<&str>,
+        key_use: KeyUse,
+        context: (&str, &str),
+    ) -> Result<(), Error> {
+        let Some(key) = key else {
+            return Ok(());
+        };
+        let checked = self.check_key(service, key, key_use, &[context]).await;
+        checked.map_err(|failure| {
+            let text = format!("The KMS key {key} cannot be used. {failure}");
+            if failure.is_retryable() {
+                Error::service_unavailable(text)
+            } else {
+                Error::access_denied(text)
+            }
+        })
+    }
+
+    /// Checks that the operator accepts a key that Hearth cannot enforce, if there is a key. `kind` and
+    /// `property` name the setting as CloudFormation does.
+    ///
+    /// # Errors
+    /// The message that names the option.
+    pub fn check_placeholder_key(
+        &self,
+        kind: &str,
+        property: &str,
+        key: Option<&str>,
+    ) -> Result<(), String> {
+        match key {
+            None | Some("") => Ok(()),
+            Some(_) => self.platform.resource_types().check_setting(kind, property),
         }
     }
 }

@@ -143,12 +143,22 @@ fn check_protections(settings: &JsonObject) -> Result<(), Error> {
     if first_factors.is_some_and(|all| !all.iter().any(|one| one == "PASSWORD")) {
         return Err(invalid("AllowedFirstAuthFactors must include PASSWORD."));
     }
-    if setting("UserPoolAddOns")["AdvancedSecurityMode"] == "ENFORCED" {
-        return Err(invalid(
-            "Hearth has no threat protection. Set AdvancedSecurityMode to OFF or AUDIT.",
-        ));
-    }
     Ok(())
+}
+
+/// Rejects threat protection, unless it is a placeholder.
+fn check_add_ons(cx: &Context, settings: &JsonObject) -> Result<(), Error> {
+    let add_ons = settings.get("UserPoolAddOns").unwrap_or(&Value::Null);
+    if add_ons["AdvancedSecurityMode"] != "ENFORCED" {
+        return Ok(());
+    }
+    cx.platform
+        .resource_types()
+        .check_setting(
+            "AWS::Cognito::UserPool",
+            "UserPoolAddOns.AdvancedSecurityMode",
+        )
+        .map_err(invalid)
 }
 
 /// Returns a pool in the response format.
@@ -210,6 +220,7 @@ async fn keys(cx: &Context) -> Result<(PoolKeys, Vec<u8>), Error> {
 
 pub(crate) async fn create(cx: &Context, _: &str, members: InputMembers) -> HandlerResult {
     let tags = TAGS.create(read_setting::<Option<Tags>>(&members.named, "UserPoolTags"))?;
+    check_add_ons(cx, &members.named)?;
     let (keys, public) = keys(cx).await?;
     let mut key_id = [0; 32];
     cx.platform.fill_random(&mut key_id);
@@ -259,6 +270,7 @@ pub(crate) async fn describe(cx: &Context, _: &str, members: InputMembers) -> Ha
 }
 
 pub(crate) async fn update(cx: &Context, _: &str, members: InputMembers) -> HandlerResult {
+    check_add_ons(cx, &members.named)?;
     let id = text(&members.named, "UserPoolId").to_owned();
     let now_ms = cx.platform.unix_ms();
     let change = |found: &mut StoredDocument<Pool>| {

@@ -117,9 +117,9 @@ fn check(
     resource: &str,
     context: &[(&str, &str)],
 ) -> Result<(), Error> {
-    let policy = bus.owner_context(cx).watched::<Bus>(&bus.name);
+    let view = bus.owner_context(cx).watched::<Bus>(&bus.name);
     let question = AccessQuery {
-        policy: policy.as_deref().and_then(Option::as_ref),
+        policy: view.as_ref().and_then(|view| view.policy.as_ref()),
         is_own: bus.account == *cx.account(),
         context,
         ..AccessQuery::new(action, resource)

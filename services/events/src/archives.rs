@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hearth_core::store::{JsonBody, Key};
 use hearth_kit::messages::{MessageOptions, OutgoingMessage, Target};
 use hearth_kit::pattern::Pattern;
-use hearth_kit::{Context, Error, NewDocument, StoredDocument, pattern, timestamp};
+use hearth_kit::{Context, Error, KeyUse, NewDocument, StoredDocument, pattern, timestamp};
 
 use crate::documents::Archive;
 use crate::model::{
@@ -15,7 +15,9 @@ use crate::model::{
     ListArchivesResponse, UpdateArchiveRequest, UpdateArchiveResponse, codes,
 };
 use crate::names::{BusName, bus_arn};
-use crate::{after, buses, invalid_pattern, limit, log_failure, not_found, taken, validation};
+use crate::{
+    after, buses, invalid_pattern, keys, limit, log_failure, not_found, taken, validation,
+};
 
 /// The maximum number of archives per account: "Archives: 100".
 const ARCHIVES_MAX: u32 = 100;
@@ -101,13 +103,22 @@ pub(crate) async fn create_archive(
         return Err(exists());
     }
     buses::find(cx, &bus).await?;
+    let key = input.kms_key_identifier.filter(|key| !key.is_empty());
+    keys::check_archive(
+        cx,
+        &name,
+        &bus.name,
+        key.as_deref(),
+        KeyUse::GenerateDataKey,
+    )
+    .await?;
     let archive = Archive {
         id: cx.uuid(),
         bus: bus.name,
         description: input.description,
         pattern: input.event_pattern,
         retention_days: input.retention_days.unwrap_or_default(),
-        key_id: input.kms_key_identifier,
+        key_id: key,
         created_ms: cx.platform.unix_ms(),
         replay: None,
     };
@@ -134,8 +145,19 @@ pub(crate) async fn update_archive(
     if let Some(pattern) = &input.event_pattern {
         Pattern::read(pattern).map_err(invalid_pattern)?;
     }
+    if let Some(key) = input.kms_key_identifier.as_deref() {
+        let found = cx.get::<Archive>(&name).await?;
+        let Archive { bus, key_id, .. } = found.ok_or_else(|| missing(&name))?.value;
+        // Otherwise a new key would open events that the old one locks.
+        keys::check_archive(cx, &name, &bus, key_id.as_deref(), KeyUse::Decrypt).await?;
+        keys::check_archive(cx, &name, &bus, Some(key), KeyUse::GenerateDataKey).await?;
+    }
+
     let changed = cx.update(&name, |found: &mut StoredDocument<Archive>| {
         let archive = &mut found.value;
+        if let Some(key) = &input.kms_key_identifier {
+            archive.key_id = Some(key.clone()).filter(|key| !key.is_empty());
+        }
         archive.description = input
             .description
             .clone()

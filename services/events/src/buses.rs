@@ -15,7 +15,7 @@ use crate::model::{
     codes,
 };
 use crate::names::{BusName, BusOrRule, DEFAULT, bus_arn, document};
-use crate::{after, limit, not_found, rules, taken, validation};
+use crate::{after, keys, limit, not_found, rules, taken, validation};
 
 /// The maximum number of buses per account: "Event buses: 100", which AWS raises on request.
 const BUSES_MAX: u32 = 1_000;
@@ -75,6 +75,7 @@ pub(crate) async fn create_event_bus(
     if name == DEFAULT || cx.get::<Bus>(&name).await?.is_some() {
         return Err(exists());
     }
+    keys::check_bus(cx, &name, input.kms_key_identifier.as_deref()).await?;
     let now = cx.platform.unix_ms();
     let bus = Bus {
         description: input.description.clone(),
@@ -107,6 +108,8 @@ pub(crate) async fn update_event_bus(
     input: UpdateEventBusRequest,
 ) -> Result<UpdateEventBusResponse, Error> {
     let bus = BusName::from_request(cx, input.name.as_deref());
+    let key = input.kms_key_identifier.as_deref();
+    keys::check_bus(&bus.owner_context(cx), &bus.name, key).await?;
     let changed = change(cx, &bus, |found| {
         let bus = &mut found.value;
         bus.description.clone_from(&input.description);

@@ -21,7 +21,7 @@ use crate::model::{
     DescribeConnectionRequest, DescribeConnectionResponse, ListConnectionsRequest,
     ListConnectionsResponse, UpdateConnectionRequest, UpdateConnectionResponse, codes,
 };
-use crate::{MODEL, after, http, limit, not_found, taken, validation};
+use crate::{MODEL, after, http, keys, limit, not_found, taken, validation};
 
 /// The maximum number of connections per account: "Connections: 3,000".
 const CONNECTIONS_MAX: u32 = 3_000;
@@ -195,6 +195,7 @@ pub(crate) async fn create(
 ) -> Result<CreateConnectionResponse, Error> {
     let (name, kind) = (input.name, input.authorization_type);
     check(&kind, &parameters)?;
+    keys::check_connection(cx, input.kms_key_identifier.as_deref())?;
     if cx.get::<Connection>(&name).await?.is_some() {
         return Err(taken(format!("Connection {name} already exists.")));
     }
@@ -319,6 +320,7 @@ pub(crate) async fn update(
     input: UpdateConnectionRequest,
     parameters: Value,
 ) -> Result<UpdateConnectionResponse, Error> {
+    keys::check_connection(cx, input.kms_key_identifier.as_deref())?;
     let name = input.name.clone();
     let now = cx.platform.unix_ms();
     let found = transact!(cx, |plan| {
@@ -345,6 +347,9 @@ pub(crate) async fn update(
             .description
             .clone()
             .or_else(|| connection.description.take());
+        if let Some(key) = &input.kms_key_identifier {
+            connection.key_id = Some(key.clone()).filter(|key| !key.is_empty());
+        }
         connection.modified_ms = now;
         plan.replace(&found)?;
         found

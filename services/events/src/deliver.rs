@@ -356,14 +356,14 @@ impl TargetDelivery<'_> {
         }
         let sender = self.as_role()?;
         let home = bus.owner_context(self.cx);
-        let policy = home.watched::<Bus>(&bus.name);
+        let view = home.watched::<Bus>(&bus.name);
         let resource = bus_arn(&home, &bus.name);
         let event: Event =
             hearth_core::json::from_accepted(self.input.as_bytes()).map_err(|_| {
                 invalid("An event bus accepts only whole events. Remove the input settings.")
             })?;
         let question = AccessQuery {
-            policy: policy.as_deref().and_then(Option::as_ref),
+            policy: view.as_ref().and_then(|view| view.policy.as_ref()),
             is_own: bus.account == *self.cx.account(),
             context: &[
                 ("events:source", &event.source),

@@ -27,19 +27,27 @@ impl DocumentType for Bus {
     const KIND: &'static str = "events/event-bus";
 }
 
-impl WatchedDocument for Bus {
-    /// The gateway's mirror keeps only the bus's parsed resource policy.
-    type View = Option<Policy>;
+/// The settings of a bus that each event needs.
+#[derive(Debug)]
+pub(crate) struct BusView {
+    pub(crate) policy: Option<Policy>,
+    pub(crate) key_id: Option<String>,
+}
 
-    fn view(found: StoredDocument<Self>) -> Self::View {
-        let text = found.value.policy?;
-        Some(match hearth_core::json::from_str(&text) {
-            Ok(policy) => policy,
-            Err(error) => {
+impl WatchedDocument for Bus {
+    type View = BusView;
+
+    fn view(found: StoredDocument<Self>) -> BusView {
+        let parse = |text: String| {
+            hearth_core::json::from_str(&text).unwrap_or_else(|error| {
                 warn!(%error, "a bus's policy cannot be read, so it denies all access");
                 Policy::deny_all()
-            }
-        })
+            })
+        };
+        BusView {
+            policy: found.value.policy.map(parse),
+            key_id: found.value.key_id,
+        }
     }
 }
 
@@ -230,6 +238,6 @@ mod tests {
             tags: [].into(),
             secret: None,
         });
-        assert_eq!(view, Some(Policy::deny_all()));
+        assert_eq!(view.policy, Some(Policy::deny_all()));
     }
 }

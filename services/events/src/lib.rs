@@ -23,6 +23,7 @@ mod documents;
 mod event;
 mod http;
 mod input;
+mod keys;
 mod metrics;
 pub mod model;
 mod names;

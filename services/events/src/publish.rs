@@ -16,7 +16,7 @@ use crate::input::{MatchedRule, input, input_max_bytes};
 use crate::model::{KinesisParameters, Target};
 use crate::names::{DEFAULT, bus_arn, rule_arn};
 use crate::routes::RuleCache;
-use crate::{MODEL, archives, deliver, metrics, paths};
+use crate::{MODEL, archives, deliver, keys, metrics, paths};
 
 /// The number of rules whose targets receive an event concurrently.
 const AT_ONCE: usize = 64;
@@ -36,20 +36,31 @@ pub(crate) struct EventProvenance {
 /// for a bus that does not exist is dropped, as on AWS.
 ///
 /// # Errors
-/// Rules cannot read the event, the account has no memory for their targets' inputs, or the message
-/// log does not accept a pending delivery to a target.
+/// The bus's key cannot be used, rules cannot read the event, the account has no memory for their
+/// targets' inputs, or the message log does not accept a pending delivery to a target.
 pub(crate) async fn publish(
     home: &Context,
     bus: &str,
     event: &Event,
     way: &EventProvenance,
 ) -> Result<(), Error> {
-    if bus != DEFAULT && home.watched::<Bus>(bus).is_none() && home.get::<Bus>(bus).await?.is_none()
-    {
-        let outcome = DeliveryOutcome::dropped("The event bus does not exist.");
-        home.reporter(MODEL.client, bus).outcome(&outcome);
-        return Ok(());
+    let key = match home.watched::<Bus>(bus) {
+        Some(view) => view.key_id.clone(),
+        None if bus == DEFAULT => None,
+        None => {
+            let Some(found) = home.get::<Bus>(bus).await? else {
+                let outcome = DeliveryOutcome::dropped("The event bus does not exist.");
+                home.reporter(MODEL.client, bus).outcome(&outcome);
+                return Ok(());
+            };
+            found.value.key_id
+        }
+    };
+    // "Events from AWS service are encrypted using an AWS owned key." A replay checks at its start.
+    if !event.source.starts_with("aws.") && event.replay_name.is_none() {
+        keys::check_bus(home, bus, key.as_deref()).await?;
     }
+
     let segment = ServiceSegment::if_sampled(home);
     let home = segment.as_ref().map_or(home, |segment| &segment.cx);
     let routed = route(home, bus, event, way).await;

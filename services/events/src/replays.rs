@@ -11,7 +11,9 @@ use hearth_core::ids::UnixMs;
 use hearth_kit::deliveries::{Delivery, DeliveryOutcome};
 use hearth_kit::messages::{LeaseRequest, LeaseSource, MessageStep, QueueLease, Target};
 use hearth_kit::timers::{Timer, TimerMessage, TimerSource};
-use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, too_many_writers};
+use hearth_kit::{
+    Context, Error, KeyUse, NewDocument, StoredDocument, timestamp, too_many_writers,
+};
 
 use crate::deliver::{EventDelivery, details};
 use crate::documents::{Archive, Replay};
@@ -23,7 +25,9 @@ use crate::model::{
 };
 use crate::names::{BusName, bus_arn};
 use crate::publish::{EventProvenance, publish};
-use crate::{MODEL, after, archives, buses, limit, log_failure, not_found, taken, validation};
+use crate::{
+    MODEL, after, archives, buses, keys, limit, log_failure, not_found, taken, validation,
+};
 
 /// The maximum number of replays per account. AWS keeps them for 90 days.
 const REPLAYS_MAX: u32 = 10_000;
@@ -49,7 +53,7 @@ fn wrong(member: &str, reason: &str) -> Error {
     validation(format!("Parameter {member} is not valid. Reason: {reason}"))
 }
 
-/// Returns the name and the document of the archive that a request refers to.
+/// Returns the name and the document of the archive that a request refers to, if it may be replayed.
 async fn source(
     cx: &Context,
     input: &StartReplayRequest,
@@ -57,7 +61,9 @@ async fn source(
     to_ms: u64,
 ) -> Result<(String, Archive), Error> {
     let bus = BusName::from_name_or_arn(cx, &input.destination.arn);
-    buses::find(cx, &bus).await?;
+    let bus_key = buses::find(cx, &bus)
+        .await?
+        .and_then(|bus| bus.value.key_id);
     let name = input.event_source_arn.as_str();
     let name = name.rsplit('/').next().unwrap_or_default();
     let found = cx.get::<Archive>(name).await?;
@@ -67,14 +73,14 @@ async fn source(
         let reason = "EventStartTime must be before EventEndTime.";
         return Err(wrong("EventEndTime", reason));
     }
-    if archive.bus == bus.name {
-        Ok((name.to_owned(), archive))
-    } else {
-        Err(wrong(
-            "Destination.Arn",
-            "Cross event bus replay is not permitted.",
-        ))
+    if archive.bus != bus.name {
+        let reason = "Cross event bus replay is not permitted.";
+        return Err(wrong("Destination.Arn", reason));
     }
+    let key = archive.key_id.as_deref();
+    keys::check_archive(cx, name, &bus.name, key, KeyUse::Decrypt).await?;
+    keys::check_bus(cx, &bus.name, bus_key.as_deref()).await?;
+    Ok((name.to_owned(), archive))
 }
 
 pub(crate) async fn start_replay(

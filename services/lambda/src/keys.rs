@@ -13,6 +13,19 @@ use crate::{EnvironmentError, FunctionConfiguration, documents};
 /// The name of the entry in the KMS encryption context whose value is the function's ARN.
 const CONTEXT: &str = "aws:lambda:FunctionArn";
 
+/// Returns the key that a request names for a function's archive. Hearth cannot enforce it, so it must
+/// be a placeholder.
+pub(crate) fn source_key(cx: &Context, key: Option<String>) -> Result<Option<String>, ApiError> {
+    let key = key.filter(|key| !key.is_empty());
+    cx.check_placeholder_key(
+        "AWS::Lambda::Function",
+        "Code.SourceKMSKeyArn",
+        key.as_deref(),
+    )
+    .map_err(invalid)?;
+    Ok(key)
+}
+
 /// Checks that the caller can encrypt with the key, if the function has a key and variables.
 pub(crate) async fn check_write(
     cx: &Context,

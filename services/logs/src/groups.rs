@@ -28,9 +28,12 @@ fn named(name: &str) -> Result<GroupName, ApiError> {
 
 pub(super) async fn create(cx: &Context, input: CreateLogGroupRequest) -> Result<(), ApiError> {
     let name = named(&input.log_group_name)?;
-    if input.kms_key_id.is_some() {
-        keys::check_accepted(cx)?;
-    }
+    cx.check_placeholder_key(
+        "AWS::Logs::LogGroup",
+        "KmsKeyId",
+        input.kms_key_id.as_deref(),
+    )
+    .map_err(invalid)?;
     let class = input.log_group_class.as_deref();
     let class = class.map_or(Some(LogGroupClass::Standard), LogGroupClass::from_name);
     let class = class.ok_or_else(|| {

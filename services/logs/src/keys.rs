@@ -9,8 +9,6 @@ use hearth_core::store::DocumentType;
 use hearth_kit::{Context, NewDocument, transact};
 use serde::{Deserialize, Serialize};
 
-use super::errors::invalid;
-
 /// The key of the group that has this document's name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct GroupKey {
@@ -19,14 +17,6 @@ struct GroupKey {
 
 impl DocumentType for GroupKey {
     const KIND: &'static str = "logs/group-key";
-}
-
-/// Checks that the operator accepts keys that have no effect.
-pub(super) fn check_accepted(cx: &Context) -> Result<(), ApiError> {
-    let types = cx.platform.resource_types();
-    types
-        .check_setting("AWS::Logs::LogGroup", "KmsKeyId")
-        .map_err(invalid)
 }
 
 pub(super) async fn store(cx: &Context, group: &GroupName, id: String) -> Result<(), ApiError> {

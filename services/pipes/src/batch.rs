@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use hearth_core::ids::timestamp;
 use hearth_kit::consumer::DeliveryOutcome;
-use hearth_kit::{CallError, Context, MetricScope, Reservation, Target, TargetMessage};
+use hearth_kit::{CallError, Context, KeyUse, MetricScope, Reservation, Target, TargetMessage};
 use hearth_lambda::mapping::Pipe;
 use hearth_lambda::mapping::delivery::{RecordOutcomes, SourceBatch};
 use serde_json::json;
@@ -14,6 +14,7 @@ use serde_json::json;
 use crate::documents::PipeSettings;
 use crate::events::{PipeEvent, enriched_events, events};
 use crate::input::PipeVariables;
+use crate::pipes::check_key;
 use crate::target::{self, FailedEvents, OutgoingEvent};
 
 /// Processes a batch, and returns the outcome of each record.
@@ -79,6 +80,8 @@ async fn carry(
     batch: &SourceBatch,
 ) -> Result<RecordOutcomes, CallError> {
     let role = cx.assume_role(&variables.pipe.role, crate::PRINCIPAL, &variables.pipe.arn)?;
+    let key = variables.settings.kms_key.as_deref();
+    check_key(&role, &variables.pipe.arn, key, KeyUse::Decrypt).await?;
     let events = events(batch)?.into_iter();
     let (ids, events): (Vec<_>, Vec<_>) = events.map(|PipeEvent { id, json }| (id, json)).unzip();
     let count_failure = |name: &str| count(cx, variables.pipe, &[(name, "None", 1.0)]);

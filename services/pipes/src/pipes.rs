@@ -3,8 +3,8 @@
 //! request that makes the change.
 
 use hearth_kit::{
-    Context, Error, HandlerFuture, InputMembers, NewDocument, SerializedOutput, StoredDocument,
-    TagError, TagRequest, TagRules, Tags, timestamp, transact,
+    Context, Error, HandlerFuture, InputMembers, KeyUse, NewDocument, SerializedOutput,
+    StoredDocument, TagError, TagRequest, TagRules, Tags, timestamp, transact,
 };
 use hearth_lambda::mapping::stream::{SOURCE, ShardProgress};
 use hearth_lambda::mapping::{Mapping, Pipe, SourceKind};
@@ -122,6 +122,18 @@ fn build_pipe(
     })
 }
 
+/// Checks that the caller can use the customer managed key of the pipe with this ARN. Source:
+/// <https://docs.aws.amazon.com/eventbridge/latest/userguide/eb-encryption-pipes-cmkey.html>.
+pub(crate) async fn check_key(
+    cx: &Context,
+    arn: &str,
+    key: Option<&str>,
+    key_use: KeyUse,
+) -> Result<(), Error> {
+    let context = ("aws:pipe:arn", arn);
+    cx.authorize_key("pipes", key, key_use, context).await
+}
+
 pub(crate) async fn create_pipe(
     cx: &Context,
     input: CreatePipeRequest,
@@ -147,6 +159,8 @@ pub(crate) async fn create_pipe(
     let runs = is_running(input.desired_state.as_deref());
     let role = input.role_arn;
     let pipe = build_pipe(cx, &cx.uuid(), &name, &role, &settings, runs)?;
+    let key = settings.kms_key.as_deref();
+    check_key(cx, &pipe.arn, key, KeyUse::GenerateDataKey).await?;
     let tags = TAGS.create(input.tags)?;
     transact!(cx, |plan| {
         if cx.get::<Pipe>(&name).await?.is_some() {
@@ -187,6 +201,14 @@ async fn update(
         .log_configuration
         .map(|sent| log(cx, sent))
         .transpose()?;
+
+    // An update keeps settings, so it reads them with the old key and writes them with the new one.
+    let current = find(cx, &name).await?.value;
+    let old_key = PipeSettings::from_pipe(&current)?.kms_key;
+    let new_key = input.kms_key_identifier.as_deref().or(old_key.as_deref());
+    check_key(cx, &current.arn, old_key.as_deref(), KeyUse::Decrypt).await?;
+    check_key(cx, &current.arn, new_key, KeyUse::GenerateDataKey).await?;
+
     let changed = cx.update(&name, |found: &mut StoredDocument<Pipe>| {
         let before = &found.value;
         let mut settings = PipeSettings::from_pipe(before)?;
@@ -262,6 +284,7 @@ pub(crate) async fn describe_pipe(
     let found = find(cx, &input.name).await?;
     let pipe = found.value;
     let settings = PipeSettings::from_pipe(&pipe)?;
+    check_key(cx, &pipe.arn, settings.kms_key.as_deref(), KeyUse::Decrypt).await?;
     let result = ShardProgress::name(&pipe.source.id, SOURCE);
     let result = cx.get::<ShardProgress>(&result).await?;
     let problem = result.and_then(|result| result.value.problem);

@@ -1,7 +1,7 @@
 //! Schedules: their lifecycle and their settings.
 
 use hearth_aws_protocol::Timestamp;
-use hearth_kit::{Context, Error, NewDocument, StoredDocument, timestamp, transact};
+use hearth_kit::{Context, Error, KeyUse, NewDocument, StoredDocument, timestamp, transact};
 
 use crate::documents::{CreationInfo, Group, SCHEDULES_MAX, Schedule, ScheduleTiming};
 use crate::model::{
@@ -15,6 +15,19 @@ use crate::{DEFAULT_GROUP, PRINCIPAL, after, groups, invalid, limit, targets, ti
 /// Returns the ARN of a schedule by the name of its document.
 pub(crate) fn arn(cx: &Context, name: &str) -> String {
     cx.arn("scheduler", &format!("schedule/{name}"))
+}
+
+/// Checks that the caller can use the customer managed key of a schedule, by its document's name. Source:
+/// <https://docs.aws.amazon.com/scheduler/latest/UserGuide/encryption-rest.html>.
+pub(crate) async fn check_key(
+    cx: &Context,
+    name: &str,
+    schedule: &Schedule,
+    key_use: KeyUse,
+) -> Result<(), Error> {
+    let (key, arn) = (schedule.kms_key_arn.as_deref(), arn(cx, name));
+    let context = ("aws:scheduler:schedule:arn", arn.as_str());
+    cx.authorize_key("scheduler", key, key_use, context).await
 }
 
 /// Returns the name of a schedule's document.
@@ -99,6 +112,7 @@ pub(crate) async fn create_schedule(
 ) -> Result<CreateScheduleOutput, Error> {
     let name = document(input.group_name.clone(), input.name.clone());
     let schedule = read(cx, input)?;
+    check_key(cx, &name, &schedule, KeyUse::GenerateDataKey).await?;
     let (group, short) = name.split_once('/').unwrap_or_default();
     // Queue the first tick before the schedule is stored. If storing fails, the tick finds no
     // schedule and is discarded.
@@ -148,6 +162,7 @@ pub(crate) async fn update_schedule(
             ..CreateScheduleInput::default()
         },
     )?;
+    check_key(cx, &name, &new, KeyUse::GenerateDataKey).await?;
     ticks::enqueue_first_tick(cx, &name, &new).await?;
     let changed = cx.update(&name, |found: &mut StoredDocument<Schedule>| {
         let origin = found.value.origin.clone();
@@ -179,6 +194,7 @@ pub(crate) async fn get_schedule(
     let document = document(input.group_name, input.name);
     let found = cx.get::<Schedule>(&document).await?;
     let schedule = found.ok_or_else(|| missing(&document))?.value;
+    check_key(cx, &document, &schedule, KeyUse::Decrypt).await?;
     let (group, name) = document.split_once('/').unwrap_or_default();
     let mode = if schedule.window_minutes.is_some() {
         "FLEXIBLE"

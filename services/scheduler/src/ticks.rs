@@ -13,16 +13,20 @@ use hearth_core::store::JsonBody;
 use hearth_kit::deliveries::{Delivery, DeliveryAttempt, DeliveryFuture, DeliveryOutcome};
 use hearth_kit::requests::MessageAttribute;
 use hearth_kit::timers::{Timer, TimerMessage, TimerSource};
-use hearth_kit::{CallError, Context, Error, StoredDocument, TargetMessage, transact, uuid};
+use hearth_kit::{
+    CallError, Context, Error, KeyUse, StoredDocument, TargetMessage, transact, uuid,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use time::OffsetDateTime;
 
 use crate::documents::Schedule;
 use crate::model::Target;
-use crate::schedules::arn;
+use crate::schedules::{arn, check_key};
 use crate::targets;
 
+/// The body of a dead letter in place of an input that the role may not decrypt.
+const LOCKED_INPUT: &str = "{}";
 /// How long a tick waits for its schedule to be stored before it is discarded. The first tick is
 /// queued before the schedule is stored, and the request that does both takes less time than this.
 const STORED_WITHIN: Duration = Duration::from_mins(1);
@@ -227,11 +231,11 @@ impl TargetCall {
         attempt: &DeliveryAttempt,
     ) -> DeliveryOutcome {
         // A deleted schedule makes no more calls.
-        match cx.get::<Schedule>(name).await {
-            Ok(Some(_)) => {}
+        let schedule = match cx.get::<Schedule>(name).await {
+            Ok(Some(found)) => found.value,
             Ok(None) => return DeliveryOutcome::dropped("The schedule was deleted."),
             Err(error) => return DeliveryOutcome::interrupted(AFTER_FAILURE, error),
-        }
+        };
         let context = [
             ("<aws.scheduler.schedule-arn>", arn(cx, name)),
             ("<aws.scheduler.scheduled-time>", time(self.at_ms)),
@@ -243,7 +247,11 @@ impl TargetCall {
             .fold(input.to_owned(), |text, (keyword, value)| {
                 text.replace(keyword, value)
             });
-        let outcome = match self.call(cx, name, &filled).await {
+        let (called, letter) = match self.check_key(cx, name, &schedule).await {
+            Ok(()) => (self.call(cx, name, &filled).await, filled.as_str()),
+            Err(failure) => (Err(failure), LOCKED_INPUT),
+        };
+        let outcome = match called {
             Ok(()) => DeliveryOutcome::Done,
             Err(failure) => match self.retry(cx, &failure, attempt.number) {
                 Some(after) => {
@@ -251,7 +259,7 @@ impl TargetCall {
                     return DeliveryOutcome::Retry { after, reason };
                 }
                 None => {
-                    self.give_up(cx, name, &filled, &failure, attempt.number)
+                    self.give_up(cx, name, letter, &failure, attempt.number)
                         .await
                 }
             },
@@ -270,6 +278,19 @@ impl TargetCall {
         let role = self.target.role_arn.as_str();
         let group = crate::groups::arn(cx, name.split('/').next().unwrap_or_default());
         cx.assume_role(role, crate::PRINCIPAL, &group)
+    }
+
+    /// Checks that the execution role can decrypt the schedule's input.
+    async fn check_key(
+        &self,
+        cx: &Context,
+        name: &str,
+        schedule: &Schedule,
+    ) -> Result<(), CallError> {
+        if schedule.kms_key_arn.is_some() {
+            check_key(&self.role(cx, name)?, name, schedule, KeyUse::Decrypt).await?;
+        }
+        Ok(())
     }
 
     async fn call(&self, cx: &Context, name: &str, input: &str) -> Result<(), CallError> {

@@ -5,11 +5,14 @@ import json
 import pytest
 from botocore.exceptions import ClientError
 
-from support.harness import ROLE, Cluster, invoke, run_hearth
+from support.harness import ROLE, Cluster, active, create, invoke, run_hearth, zipped
 from support.stacks import Services, Stack
 
 REPLICATION = "AWS::S3::Bucket.ReplicationConfiguration"
 LOG_KEY = "AWS::Logs::LogGroup.KmsKeyId"
+SOURCE_KEY = "AWS::Lambda::Function.Code.SourceKMSKeyArn"
+CONNECTION_KEY = "AWS::Events::Connection.KmsKeyIdentifier"
+THREAT_PROTECTION = "AWS::Cognito::UserPool.UserPoolAddOns.AdvancedSecurityMode"
 
 
 def resource(kind, **properties):
@@ -70,9 +73,8 @@ REAL = {"Group", "Domain", "Function"}
 
 @pytest.fixture(scope="module")
 def listed(tmp_path_factory):
-    with Cluster(
-        tmp_path_factory.mktemp("listed"), extra=["--placeholders", f"preset,{REPLICATION},{LOG_KEY}"]
-    ) as cluster:
+    entries = ",".join(["preset", REPLICATION, LOG_KEY, SOURCE_KEY, CONNECTION_KEY, THREAT_PROTECTION])
+    with Cluster(tmp_path_factory.mktemp("listed"), extra=["--placeholders", entries]) as cluster:
         yield Services(cluster)
 
 
@@ -135,6 +137,43 @@ def test_the_key_of_a_log_group_is_a_placeholder_without_a_stack_too(cluster, li
         [group] = logs.describe_log_groups(logGroupNamePrefix=name)["logGroups"]
         assert group.get("kmsKeyId") == settings.get("kmsKeyId")
         logs.delete_log_group(logGroupName=name)
+
+
+def test_the_key_of_a_functions_code_is_a_placeholder_without_a_stack_too(cluster, listed, name):
+    key, package = listed("kms").create_key()["KeyMetadata"]["Arn"], zipped({"app.py": ""})
+    function = {"FunctionName": name, "Runtime": "python3.11", "Role": ROLE, "Handler": "app.handler"}
+    strict, calls = cluster.client(), listed("lambda")
+    with pytest.raises(ClientError, match=f"`hearth up --placeholders {SOURCE_KEY}`"):
+        strict.create_function(**function, Code={"ZipFile": package, "SourceKMSKeyArn": key})
+    create(strict, name, {"app.py": ""})
+    with pytest.raises(ClientError, match=f"`hearth up --placeholders {SOURCE_KEY}`"):
+        strict.update_function_code(FunctionName=name, ZipFile=package, SourceKMSKeyArn=key)
+
+    calls.create_function(**function, Code={"ZipFile": package, "SourceKMSKeyArn": key})
+    assert calls.get_function(FunctionName=name)["Code"]["SourceKMSKeyArn"] == key
+    for settings in {"SourceKMSKeyArn": key + "2"}, {}:
+        active(calls, name)
+        calls.update_function_code(FunctionName=name, ZipFile=package, **settings)
+        assert calls.get_function(FunctionName=name)["Code"].get("SourceKMSKeyArn") == settings.get("SourceKMSKeyArn")
+
+
+def test_the_key_of_a_connection_is_a_placeholder_without_a_stack_too(cluster, listed, name):
+    key, strict = listed("kms").create_key()["KeyMetadata"]["Arn"], Services(cluster)("events")
+    parameters = {"ApiKeyAuthParameters": {"ApiKeyName": "key", "ApiKeyValue": "secret"}}
+    connection = {"Name": name, "AuthorizationType": "API_KEY", "AuthParameters": parameters, "KmsKeyIdentifier": key}
+    for call in strict.create_connection, strict.update_connection:
+        with pytest.raises(ClientError, match=f"`hearth up --placeholders {CONNECTION_KEY}`"):
+            call(**connection)
+
+    listed("events").create_connection(**connection)
+    assert listed("events").describe_connection(Name=name)["KmsKeyIdentifier"] == key
+
+
+def test_threat_protection_is_a_placeholder_without_a_stack_too(cluster, listed, name):
+    pool = {"PoolName": name, "UserPoolAddOns": {"AdvancedSecurityMode": "ENFORCED"}}
+    with pytest.raises(ClientError, match=f"`hearth up --placeholders {THREAT_PROTECTION}`"):
+        Services(cluster)("cognito-idp").create_user_pool(**pool)
+    assert listed("cognito-idp").create_user_pool(**pool)["UserPool"]["UserPoolAddOns"] == pool["UserPoolAddOns"]
 
 
 def test_check_shows_each_placeholder(tmp_path):

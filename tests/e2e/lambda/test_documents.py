@@ -170,25 +170,6 @@ def test_an_update_of_the_network_leaves_what_it_does_not_name(cluster, client, 
     assert updated(SubnetIds=[], SecurityGroupIds=[]) == ([], [])
 
 
-def test_the_key_of_an_archive_is_given_back(client, name):
-    key = "arn:aws:kms:us-east-1:000000000000:key/k"
-    package = zipped(APP)
-    client.create_function(
-        FunctionName=name,
-        Runtime="python3.11",
-        Role=ROLE,
-        Handler="app.handler",
-        Code={"ZipFile": package, "SourceKMSKeyArn": key},
-    )
-    active(client, name)
-    assert client.get_function(FunctionName=name)["Code"]["SourceKMSKeyArn"] == key
-    client.update_function_code(FunctionName=name, ZipFile=package, SourceKMSKeyArn=key + "2")
-    assert client.get_function(FunctionName=name)["Code"]["SourceKMSKeyArn"] == key + "2"
-    active(client, name)
-    client.update_function_code(FunctionName=name, ZipFile=package)
-    assert "SourceKMSKeyArn" not in client.get_function(FunctionName=name)["Code"]
-
-
 def test_nothing_is_replicated_from_another_region(client, function):
     assert client.list_functions(MasterRegion="us-west-2", FunctionVersion="ALL")["Functions"] == []
 

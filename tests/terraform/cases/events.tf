@@ -8,6 +8,12 @@ resource "aws_sqs_queue" "support" {
 
 resource "aws_kms_key" "support" {
   deletion_window_in_days = 7
+  policy = jsonencode({
+    Version = "2012-10-17"
+    Statement = [for principal in [{ AWS = "arn:aws:iam::000000000000:root" }, { Service = "events.amazonaws.com" }] :
+      { Effect = "Allow", Principal = principal, Action = "kms:*", Resource = "*" }
+    ]
+  })
 }
 
 resource "aws_cloudwatch_event_bus" "minimal" {
@@ -150,7 +156,6 @@ resource "aws_cloudwatch_event_connection" "full" {
   name               = "full"
   authorization_type = "BASIC"
   description        = local.updated ? "two" : "one"
-  kms_key_identifier = aws_kms_key.support.arn
   auth_parameters {
     basic {
       username = "ada"

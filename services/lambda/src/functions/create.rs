@@ -48,7 +48,7 @@ pub(crate) async fn create(
     let publish = input.publish.unwrap_or_default() && !publishes_latest;
     let code = &mut input.code;
     let source = source_of(input.package_type.as_deref(), code)?;
-    let kms_key = code.source_kms_key_arn.take().filter(|key| !key.is_empty());
+    let kms_key = keys::source_key(cx, code.source_kms_key_arn.take())?;
     let tags = TAGS.create(input.tags.take())?;
     let code_signing = input.code_signing_config_arn.take();
     let is_managed = input.capacity_provider_config.is_some();

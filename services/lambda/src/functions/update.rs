@@ -32,8 +32,9 @@ pub(crate) async fn code(
     let dry_run = input.dry_run.unwrap_or_default();
     let publishes_latest = input.publish_to.is_some();
     let publish = input.publish.unwrap_or_default() && !publishes_latest;
+    let kms_key = keys::source_key(cx, input.source_kms_key_arn.take())?;
     let mut code = new_code(cx, &function, &mut input).await?;
-    code.kms_key = input.source_kms_key_arn.filter(|key| !key.is_empty());
+    code.kms_key = kms_key;
     let owner = cx.in_account(&function.account);
     let known = read(cx, &function).await?;
     signing::check(&owner, &known, std::slice::from_ref(&code)).await?;
