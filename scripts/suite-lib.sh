@@ -97,8 +97,8 @@ runtime_tests() {
 
 upgrade_tests() {
   if [ -z "${HEARTH_OLD-}" ]; then
-    # Each release commits its golden data.
-    [ -z "$(find tests/e2e/cluster/golden -name '*.tar.xz' ! -name "$VERSION.tar.xz")" ] ||
+    # Each release commits its golden data. An archive with a suffix is from a development build.
+    [ -z "$(find tests/e2e/cluster/golden -name '*.tar.xz' ! -name '*-*' ! -name "$VERSION.tar.xz")" ] ||
       unavailable "This suite needs HEARTH_OLD=file: the executable of the last release."
     skipped "mixed versions: there is no release before $VERSION, so the executable replaced itself"
   fi

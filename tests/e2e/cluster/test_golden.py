@@ -1,4 +1,5 @@
 """Each archive in golden/ has the data directory and a backup of a release. This version must read both.
+`0.1.0-dev` is from a development build before the first release.
 
 With `HEARTH_WRITE=1`, the archive of this version is written first. Its keys protect nothing else."""
 
