@@ -49,7 +49,7 @@ def test_a_worker_is_drained_and_comes_back_without_a_failed_request(three):
         other = three.nodes("worker")[1]
         hearth(three, "drain", other["id"], "--wait", "--timeout-s", 60)
         load.more(50)
-        assert nodes(three)["worker", worker["id"]]["sandboxes"] > 0
+        until(lambda: nodes(three)["worker", worker["id"]]["sandboxes"] > 0, "its heartbeat reports a sandbox")
         hearth(three, "drain", other["id"], "--undo")
     load.tell("worker drained")
     assert not load.failed, load.failed[:5]

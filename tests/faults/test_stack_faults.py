@@ -120,7 +120,8 @@ def names(cluster, prefix):
     found += [
         one["Name"] for page in settings.get_paginator("describe_parameters").paginate() for one in page["Parameters"]
     ]
-    found = [name for name in found if name.startswith(f"{prefix}-")]
+    # The name of a parameter does not include its stack, but only one stack exists at a time.
+    found = [name for name in found if name.startswith((f"{prefix}-", "CFN-"))]
     return sorted(found + [one["ApiId"] for one in apis.get_apis()["Items"] if one["Name"] == prefix])
 
 
