@@ -1,5 +1,4 @@
 import type { Event } from "@aws-sdk/client-lambda";
-import { groupBy } from "./collections";
 import { sentenceCase } from "./format";
 import type { Span } from "./records";
 
@@ -15,7 +14,7 @@ function describe(event: Event): string {
 
 /** Turns the history of a durable execution into a span for each operation. Unfinished ones last until `endMs`. */
 export function historySpans(events: Event[], endMs: number): Span[] {
-  const operations = groupBy(
+  const operations = Map.groupBy(
     events.filter((event) => event.EventType !== "InvocationCompleted"),
     (event) => (event.EventType?.startsWith("Execution") ? "execution" : (event.Id ?? "")),
   );

@@ -1,11 +1,10 @@
-import { groupBy } from "./collections";
 import type { Span } from "./records";
 
 /** Orders spans as a tree, depth first. Functions send spans of their own, so parents may be absent or form cycles. */
 export function flattenTrace(spans: Span[]): { span: Span; depth: number }[] {
   const sorted = spans.toSorted((a, b) => a.StartTimeUs - b.StartTimeUs);
   const ids = new Set(sorted.map((span) => span.SpanId));
-  const children = groupBy(sorted, (span) => span.ParentSpanId);
+  const children = Map.groupBy(sorted, (span) => span.ParentSpanId);
   const roots = sorted.filter((span) => !ids.has(span.ParentSpanId ?? ""));
   const pending = [...roots, ...sorted].map((span) => ({ span, depth: 0 })).reverse();
   const rows = [];

@@ -1,5 +1,4 @@
 import type { GetCostAndUsageResponse } from "@aws-sdk/client-cost-explorer";
-import { groupBy } from "./collections";
 import { sum } from "./numbers";
 
 export interface Usage {
@@ -31,7 +30,7 @@ export function summarizeUsage(pages: GetCostAndUsageResponse[]): Usage[] {
       currency: Metrics?.UnblendedCost?.Unit,
     };
   });
-  return [...groupBy(lines, (line) => line.key)]
+  return [...Map.groupBy(lines, (line) => line.key)]
     .map(([key, own]) => {
       const quantity = (types: RegExp) => sum(own.filter((line) => types.test(line.type)).map((line) => line.quantity));
       return {

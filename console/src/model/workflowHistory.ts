@@ -1,6 +1,5 @@
 /** Turns the history of a workflow's execution into the visits of its states. */
 import type { HistoryEvent } from "@aws-sdk/client-sfn";
-import { groupBy } from "./collections";
 import { parseJson } from "./json";
 
 /** The first of these decides the status of a state that ran in several iterations. */
@@ -180,7 +179,7 @@ export function readVisits(events: HistoryEvent[]): Map<string, Visit[]> {
       positions.set(id, { visit, inside: starts && [...visit.iteration, ...starts] });
     }
   }
-  return groupBy(visits, (visit) => visit.name);
+  return Map.groupBy(visits, (visit) => visit.name);
 }
 
 /** Returns the visit that stands for a state: the latest of each iteration, and the most notable of those. */

@@ -1,5 +1,4 @@
 /** Places the states of a workflow's definition in rows, from top to bottom. */
-import { groupBy } from "./collections";
 import { parseJson } from "./json";
 
 export const STATE_SIZE = { width: 190, height: 48 };
@@ -70,7 +69,7 @@ function transitions(from: string, { Next, Default, Choices = [], Catch = [] }: 
 
 /** Returns the row of each state. Only an edge that closes a loop does not point downwards. */
 function assignRows(names: string[], edges: Transition[]): Map<string, number> {
-  const outgoing = groupBy(edges, (edge) => edge.from);
+  const outgoing = Map.groupBy(edges, (edge) => edge.from);
   const targets = (name: string) => outgoing.get(name)?.map((edge) => edge.to) ?? [];
   const seen = new Set<string>();
   const finished: string[] = [];
@@ -181,7 +180,7 @@ function layOutScope({ StartAt = "", States = {}, ProcessorConfig }: Scope): Lay
   const every: (Slot & { box?: PlacedState })[] = [...slots.values(), ...lanes.values()];
   const tops = [PADDING];
   const rowTop = (row: number) => tops[row] ?? 0;
-  for (const [row, members] of [...groupBy(every, (slot) => slot.row)].sort(([a], [b]) => a - b)) {
+  for (const [row, members] of [...Map.groupBy(every, (slot) => slot.row)].sort(([a], [b]) => a - b)) {
     placeRow(members);
     tops.push(rowTop(row) + Math.max(...members.map((slot) => slot.box?.height ?? 0)) + ROW_GAP);
   }

@@ -4,7 +4,6 @@ import { useFiringAlarms } from "@/api/cloudwatch";
 import { useCluster, useInvocations } from "@/api/hearth";
 import { mapData, type Loadable } from "@/api/queries";
 import { useQueues } from "@/api/sqs";
-import { groupBy } from "@/model/collections";
 import { plural, sentenceCase } from "@/model/format";
 import { errorSummary, groupErrors } from "@/model/invocations";
 import { paths } from "@/model/paths";
@@ -45,7 +44,7 @@ function useFindings(): Record<string, Loadable<Finding[]>> {
       })),
     ),
     queues: mapData(useQueues(), (queues) => {
-      const sources = groupBy(queues, (queue) => queue.deadLetterQueue);
+      const sources = Map.groupBy(queues, (queue) => queue.deadLetterQueue);
       return queues
         .filter((queue) => queue.available && sources.has(queue.name))
         .map(({ name, available = 0 }) => ({

@@ -2,7 +2,6 @@ import { Alert, StatusIndicator } from "@cloudscape-design/components";
 import { ShieldXIcon } from "lucide-react";
 import { useState } from "react";
 import { policyDocument, putRolePolicy } from "@/api/iam";
-import { groupBy } from "@/model/collections";
 import { missingStatements } from "@/model/invocations";
 import { isJson } from "@/model/json";
 import type { Call } from "@/model/records";
@@ -13,7 +12,7 @@ import { Panel } from "@/ui/Page";
 import { TextBlock } from "@/ui/text";
 
 export const DeniedCalls = ({ calls }: { calls: Call[] }) =>
-  [...groupBy(calls, (call) => call.RoleArn)].map(([role, own]) => (
+  [...Map.groupBy(calls, (call) => call.RoleArn)].map(([role, own]) => (
     <MissingPermissions key={role} role={role} calls={own} />
   ));
 
