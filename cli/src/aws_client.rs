@@ -84,7 +84,7 @@ impl AwsClient {
     ) -> anyhow::Result<(StatusCode, String)> {
         let mut request = Request::post(format!("{}/", self.connection.origin));
         for (name, value) in headers {
-            request = request.header(*name, *value);
+            request = request.header(*name, value.as_bytes());
         }
         read(self.send(service, request.body(body)?).await?).await
     }

@@ -62,9 +62,6 @@ pub struct RunningCluster {
 pub fn build_dir() -> anyhow::Result<PathBuf> {
     let mut dir = std::env::current_exe().context("finding this executable")?;
     dir.pop();
-    if dir.ends_with("deps") {
-        dir.pop();
-    }
     Ok(dir)
 }
 

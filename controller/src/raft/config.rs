@@ -28,11 +28,13 @@ pub(super) fn raft_config(
     timing: ElectionTiming,
 ) -> Result<Arc<Config>, openraft::ConfigError> {
     let heartbeat_ms = options.timing.heartbeat_ms;
-    // openraft requires that a skipped heartbeat, the next one and a tick fit into `vote_ms`.
-    let skip_max_ms = timing.vote_ms.saturating_sub(heartbeat_ms * 5 / 4 + 1);
+    // openraft requires that a skipped heartbeat and the next one fit into `vote_ms`.
+    let skip_max_ms = timing.vote_ms.saturating_sub(heartbeat_ms + 1);
     let config = Config {
         cluster_name: options.cluster_id.clone(),
         heartbeat_interval: heartbeat_ms,
+        // `super::timers` sends the heartbeats.
+        enable_tick: false,
         // A follower that has just acknowledged entries or a read gets no heartbeat.
         heartbeat_min_interval: Some(skip_max_ms.min(heartbeat_ms / 4)),
         // openraft also uses `election_timeout_max` as the leader's lease, and
@@ -64,7 +66,7 @@ pub(super) fn raft_config(
         purge_batch_size: PURGE_BATCH.min(options.snapshot_every),
         install_snapshot_timeout: u64::try_from(SNAPSHOT_TIMEOUT.as_millis()).unwrap_or(u64::MAX),
         // Pauses between attempts to reach an unreachable peer: short at first, then longer.
-        backoff: "20ms 50ms 100ms 200ms ..500ms".to_owned(),
+        backoff: Some("20ms 50ms 100ms 200ms ..500ms".to_owned()),
         ..Config::default()
     };
     config.validate().map(Arc::new)

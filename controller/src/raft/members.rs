@@ -118,9 +118,7 @@ impl<M: Machine> ConsensusInner<M> {
             // A peer formed the cluster first, and its vote or log entries have reached this node
             // in the meantime.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(false),
-            Err(RaftError::APIError(InitializeError::NotInMembers(error))) => {
-                Err(MembershipError::Rejected(error.to_string()))
-            }
+            Err(RaftError::APIError(error)) => Err(MembershipError::Rejected(error.to_string())),
             Err(RaftError::Fatal(error)) => Err(MembershipError::Stopped(error.to_string())),
         }
     }

@@ -15,7 +15,7 @@ use openraft::errors::{
 };
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{RPCTypes, RaftNetworkFactory, RaftNetworkV2};
@@ -165,7 +165,7 @@ impl Peer {
         &mut self,
         vote: Vote,
         option: &RPCOption,
-    ) -> Result<Option<AppendEntriesResponse<TypeConfig>>, RpcError> {
+    ) -> Result<Option<AppendResult<TypeConfig>>, RpcError> {
         let CommonEntry::Guess(guess) = self.common else {
             return Ok(None);
         };
@@ -178,11 +178,9 @@ impl Peer {
         let timeout = option.hard_ttl().max(APPEND_TIMEOUT);
         let response = self.send_append(question, timeout).await?;
         self.common = match response {
-            AppendEntriesResponse::Success => CommonEntry::Known(vote, guess),
-            AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::Conflict => {
-                CommonEntry::Unknown
-            }
-            AppendEntriesResponse::HigherVote(_) => return Ok(Some(response)),
+            Ok(Some(accepted)) if accepted == guess => CommonEntry::Known(vote, guess),
+            Ok(_) | Err(AppendError::Conflict { .. }) => CommonEntry::Unknown,
+            Err(AppendError::HigherVote(_)) => return Ok(Some(response)),
         };
         Ok(None)
     }
@@ -191,7 +189,7 @@ impl Peer {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         timeout: Duration,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
         let message = pb::AppendEntriesRequest {
             header: self.peers.header(self.target),
             vote: Some(codec::vote_to_pb(&rpc.vote)),
@@ -209,7 +207,7 @@ impl Peer {
         };
         let reply = self.within(RPCTypes::AppendEntries, timeout, call).await;
         self.appends = appends;
-        append_reply(reply?).map_err(malformed)
+        append_result(&rpc, reply?).map_err(malformed)
     }
 
     async fn request_vote(
@@ -225,7 +223,7 @@ impl Peer {
                 header: self.peers.header(self.target),
                 vote: Some(codec::vote_to_pb(&rpc.vote)),
                 last_log_id: rpc.last_log_id.as_ref().map(codec::log_id_to_pb),
-                leadership_transfer: rpc.leadership_transfer,
+                transfer_from: rpc.leadership_transfer_from.as_ref().map(codec::vote_to_pb),
             },
             timeout,
         );
@@ -250,7 +248,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
         if rpc.entries.is_empty() {
             return self.send_append(rpc, option.hard_ttl()).await;
         }
@@ -258,7 +256,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             return Ok(response);
         }
         if self.common.covers(&rpc) {
-            return Ok(AppendEntriesResponse::Success);
+            return Ok(Ok(last_log_id(&rpc)));
         }
         let timeout = option.hard_ttl().max(APPEND_TIMEOUT);
         self.send_append(rpc, timeout).await
@@ -376,20 +374,29 @@ fn state_parts(
     parts.boxed()
 }
 
-fn append_reply(
+/// Returns the entry up to which a follower's log matches the leader's once it has accepted all of
+/// this request.
+pub(super) fn last_log_id(rpc: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
+    let last = rpc.entries.last().map(|entry| entry.log_id);
+    last.or(rpc.prev_log_id)
+}
+
+/// Converts the reply to `rpc`, which does not repeat the log ids of the request.
+fn append_result(
+    rpc: &AppendEntriesRequest<TypeConfig>,
     reply: pb::AppendEntriesReply,
-) -> Result<AppendEntriesResponse<TypeConfig>, CodecError> {
+) -> Result<AppendResult<TypeConfig>, CodecError> {
     use pb::append_entries_reply::Result as Reply;
     let missing = CodecError::missing("append reply");
     Ok(match reply.result.ok_or(missing)? {
-        Reply::Success(_) => AppendEntriesResponse::Success,
-        Reply::Partial(partial) => {
-            AppendEntriesResponse::PartialSuccess(codec::opt_log_id_from_pb(partial.log_id)?)
+        Reply::Success(_) => Ok(last_log_id(rpc)),
+        Reply::Partial(partial) => Ok(codec::opt_log_id_from_pb(partial.log_id)?),
+        Reply::Conflict(_) => {
+            let missing = CodecError::missing("conflicting entry");
+            let log_id = rpc.prev_log_id.ok_or(missing)?;
+            Err(AppendError::Conflict { log_id, hint: None })
         }
-        Reply::Conflict(_) => AppendEntriesResponse::Conflict,
-        Reply::HigherVote(vote) => {
-            AppendEntriesResponse::HigherVote(codec::vote_from_pb(Some(vote))?)
-        }
+        Reply::HigherVote(vote) => Err(AppendError::HigherVote(codec::vote_from_pb(Some(vote))?)),
     })
 }
 
@@ -453,6 +460,30 @@ mod tests {
             entries: indexes.map(entry).collect(),
             leader_commit: None,
         }
+    }
+
+    #[test]
+    fn a_reply_refers_to_the_entries_of_its_request() {
+        use pb::append_entries_reply::Result as Reply;
+        let result = |indexes, reply| {
+            let request = append(Vote::new_committed(3, 1), indexes);
+            let result = Some(reply);
+            append_result(&request, pb::AppendEntriesReply { result })
+        };
+        let (success, conflict) = (
+            Reply::Success(pb::RaftBlank {}),
+            Reply::Conflict(pb::RaftBlank {}),
+        );
+
+        assert_eq!(result(4..8, success).unwrap(), Ok(Some(log_id(7))));
+        assert_eq!(result(4..4, success).unwrap(), Ok(Some(log_id(3))));
+        assert_eq!(result(0..0, success).unwrap(), Ok(None));
+
+        let (log_id, hint) = (log_id(3), None);
+        let expected = Err(AppendError::Conflict { log_id, hint });
+        assert_eq!(result(4..8, conflict).unwrap(), expected);
+        // Nothing precedes the first entry, so nothing can conflict.
+        result(0..8, conflict).unwrap_err();
     }
 
     #[test]

@@ -13,8 +13,7 @@ use hearth_proto::internal::v1 as pb;
 use hearth_proto::internal::v1::raft_peer_server::RaftPeer;
 use openraft::errors::{Fatal, RaftError};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
-    VoteRequest,
+    AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest,
 };
 use tonic::{Extensions, Request, Response, Status, Streaming};
 
@@ -22,6 +21,7 @@ use super::codec::{self, CodecError};
 use super::consensus::ConsensusInner;
 use super::follow;
 use super::machine::Machine;
+use super::network::last_log_id;
 use super::peers::{DiskMismatch, rejection};
 use super::snapshot_file::{self, FormatError};
 use super::types::{Snapshot, TypeConfig};
@@ -80,18 +80,18 @@ impl<M: Machine> PeerService<M> {
     ) -> Result<pb::AppendEntriesReply, Status> {
         use pb::append_entries_reply::Result as Reply;
         let rpc = append_request(message).map_err(malformed)?;
-        let leader = rpc.vote;
+        let (leader, last) = (rpc.vote, last_log_id(&rpc));
         let response = self.inner.raft.append_entries(rpc).await.map_err(stopped)?;
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(response, Err(AppendError::HigherVote(_))) {
             self.inner.measurements.on_leader_message(leader);
         }
         let result = match response {
-            AppendEntriesResponse::Success => Reply::Success(pb::RaftBlank {}),
-            AppendEntriesResponse::PartialSuccess(last) => Reply::Partial(pb::PartialSuccess {
-                log_id: last.as_ref().map(codec::log_id_to_pb),
+            Ok(accepted) if accepted == last => Reply::Success(pb::RaftBlank {}),
+            Ok(accepted) => Reply::Partial(pb::PartialSuccess {
+                log_id: accepted.as_ref().map(codec::log_id_to_pb),
             }),
-            AppendEntriesResponse::Conflict => Reply::Conflict(pb::RaftBlank {}),
-            AppendEntriesResponse::HigherVote(vote) => Reply::HigherVote(codec::vote_to_pb(&vote)),
+            Err(AppendError::Conflict { .. }) => Reply::Conflict(pb::RaftBlank {}),
+            Err(AppendError::HigherVote(vote)) => Reply::HigherVote(codec::vote_to_pb(&vote)),
         };
         Ok(pb::AppendEntriesReply {
             result: Some(result),
@@ -361,10 +361,13 @@ fn append_request(
 }
 
 fn vote_request(message: pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, CodecError> {
+    let transfer_from = message
+        .transfer_from
+        .map(|vote| codec::vote_from_pb(Some(vote)));
     Ok(VoteRequest {
         vote: codec::vote_from_pb(message.vote)?,
         last_log_id: codec::opt_log_id_from_pb(message.last_log_id)?,
-        leadership_transfer: message.leadership_transfer,
+        leadership_transfer_from: transfer_from.transpose()?,
     })
 }
 

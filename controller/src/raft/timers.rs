@@ -1,8 +1,8 @@
 //! The Raft timers of a node: a leader's heartbeat timer, and a follower's election timeout.
 //!
-//! openraft drives both with a tick every 20 ms. A controller is a node of several Raft groups, and
-//! these ticks used most of its CPU time when idle. So openraft's tick runs only while this node
-//! may start an election, and a leader sends heartbeats from a separate timer.
+//! A controller is a node of several Raft groups, whose heartbeats are most of its CPU time when it
+//! is idle. So a leader does not use openraft's heartbeat timer. Its own timer slows down in an idle
+//! group, and fires together with those of the other groups.
 
 use std::sync::Arc;
 
@@ -31,9 +31,7 @@ pub(super) async fn run<M: Machine>(inner: Arc<ConsensusInner<M>>, clock: Shared
 }
 
 fn allow_elections<M: Machine>(inner: &ConsensusInner<M>, may_elect: bool) {
-    let config = inner.raft.runtime_config();
-    config.elect(may_elect);
-    config.tick(may_elect);
+    inner.raft.runtime_config().elect(may_elect);
     if may_elect && inner.signals.leadership.borrow().leader.is_some() {
         inner.signals.leader_silent.notify_one();
     }

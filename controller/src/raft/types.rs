@@ -51,12 +51,12 @@ impl fmt::Display for Command {
 pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 pub(crate) type LogId = openraft::LogId<LeaderId>;
 pub(crate) type Vote = openraft::Vote<LeaderId>;
-pub(crate) type Payload = EntryPayload<Command, u64, Member>;
+pub(crate) type Payload = EntryPayload<Command, Membership>;
 pub(crate) type Entry = openraft::Entry<LeaderId, Payload>;
 pub(crate) type Membership = openraft::Membership<u64, Member>;
-pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, u64, Member>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, u64, Member>;
+pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
 /// The body of a snapshot: the serialized state, held in memory. It is not streamed, because the
 /// metadata is small and both sending and installing need all of it.
 pub(crate) type SnapshotData = Bytes;
-pub(crate) type Snapshot = openraft::Snapshot<LeaderId, u64, Member, SnapshotData>;
+pub(crate) type Snapshot = openraft::Snapshot<LeaderId, Membership, SnapshotData>;

@@ -40,7 +40,7 @@ async fn child() {
     };
     let node = start(Path::new(&dir)).await;
     let first = node.read(Journal::len);
-    for number in first.. {
+    for number in first..usize::MAX {
         node.propose(format!("{number}")).await.unwrap();
         let mut out = std::io::stdout().lock();
         writeln!(out, "acknowledged {number}").unwrap();

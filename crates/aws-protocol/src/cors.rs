@@ -251,7 +251,7 @@ fn is_match(pattern: &str, text: &str) -> bool {
 fn put(response: &mut HeaderMap, name: HeaderName, value: &str) {
     // Harmless: without the header, the browser denies the request.
     if !value.is_empty()
-        && let Ok(value) = HeaderValue::from_str(value)
+        && let Ok(value) = HeaderValue::from_bytes(value.as_bytes())
     {
         response.insert(name, value);
     }

@@ -30,10 +30,10 @@ pub fn malformed() -> ApiError {
 /// Returns the characters of an event. `None` if it is markup or an unknown entity.
 fn characters(event: Event<'_>) -> Option<Cow<'_, str>> {
     match event {
-        Event::Text(text) => text.decode().ok(),
-        Event::CData(text) => text.decode().ok(),
+        Event::Text(text) => Some(text.into_inner()),
+        Event::CData(text) => Some(text.into_inner()),
         Event::GeneralRef(name) => {
-            let reference = format!("&{};", name.decode().ok()?);
+            let reference = format!("&{};", name.into_inner());
             // Harmless: `None` is the documented result for an unknown entity.
             Some(unescape(&reference).ok()?.into_owned().into())
         }
@@ -52,7 +52,7 @@ pub fn texts(document: &str, name: &str) -> Vec<String> {
             // Harmless: the texts before a syntax error are the documented result.
             Ok(Event::Eof) | Err(_) => return found,
             Ok(Event::Start(start)) => {
-                open = (start.name().into_inner() == name.as_bytes()).then(String::new);
+                open = (start.name().into_inner() == name).then(String::new);
             }
             Ok(Event::End(_)) => found.extend(open.take()),
             Ok(other) => {
@@ -96,8 +96,8 @@ impl Element {
             // Harmless: after `None`, the caller rejects the document as malformed.
             let text = match reader.read_event().ok()? {
                 Event::Start(start) if open.len() <= DEPTH_MAX && count < elements_max => {
-                    let name = std::str::from_utf8(start.name().into_inner()).ok();
-                    let name = name.filter(|name| name.chars().all(char::is_alphanumeric))?;
+                    let name = Some(start.name().into_inner())
+                        .filter(|name| name.chars().all(char::is_alphanumeric))?;
                     open.push(Self::leaf(name, ""));
                     count += 1;
                     continue;

@@ -420,6 +420,13 @@ mod tests {
         assert_eq!(read(text).unwrap().root, expected);
     }
 
+    /// The specification of YAML wants more indentation, but PyYAML and so the AWS CLI do not.
+    #[test]
+    fn a_quoted_string_may_continue_at_the_column_of_its_dash() {
+        let text = "A:\n  - '{\n    \"a\": 1\n  }'";
+        assert_eq!(read(text).unwrap().root, json!({"A": ["{ \"a\": 1 }"]}));
+    }
+
     #[test]
     fn hostile_texts_end_with_an_error() {
         let mut bomb = "a0: &a0 [x, x, x, x, x, x, x, x, x, x]\n".to_owned();

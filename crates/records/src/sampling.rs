@@ -52,7 +52,7 @@ impl TokenBucket {
             let full_us = full_us.max(now_us) + cost_us;
             (full_us - now_us <= burst * cost_us).then_some(full_us)
         };
-        self.0.fetch_update(Relaxed, Relaxed, take).is_ok()
+        self.0.try_update(Relaxed, Relaxed, take).is_ok()
     }
 }
 

@@ -68,7 +68,7 @@ impl AddressCharge {
     /// Releases up to `amount`.
     fn release(&self, amount: usize) {
         let less = |held: usize| Some(held.saturating_sub(amount));
-        let (Ok(held) | Err(held)) = self.amount.fetch_update(Relaxed, Relaxed, less);
+        let (Ok(held) | Err(held)) = self.amount.try_update(Relaxed, Relaxed, less);
         self.counter.fetch_sub(held.min(amount), Relaxed);
     }
 }

@@ -256,7 +256,7 @@ impl ControllerClient {
         let now = self.now().0;
         let next = |from: u64| (from <= now).then_some(now + PROBE_EVERY_MS);
         // Harmless: the error means that the last probe was recent.
-        if let Ok(_earlier) = controller.probe_from.fetch_update(Relaxed, Relaxed, next) {
+        if let Ok(_earlier) = controller.probe_from.try_update(Relaxed, Relaxed, next) {
             let controller = Arc::clone(controller);
             self.tasks.spawn(Box::pin(async move {
                 let mut client = control_client(&controller.channel);

@@ -131,7 +131,7 @@ impl Call {
         let (service, request) = self.encode(request)?;
         let response = self.run(&service, request.clone());
         let (head, body) = request.into_parts();
-        let body = Some(body).filter(|_| !has_payload).unwrap_or_default();
+        let body = if has_payload { Bytes::new() } else { body };
         let response = response.await?;
         let check = AccessCheck {
             client: self.client,

@@ -116,7 +116,7 @@ impl AwsRequest {
                 }
                 Location::Header(name) => {
                     if let Some(value) = take() {
-                        request = request.header(name, value);
+                        request = request.header(name, value.as_bytes());
                     }
                 }
                 Location::Body | Location::Payload | Location::StatusCode => {}

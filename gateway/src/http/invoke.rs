@@ -248,7 +248,7 @@ pub(super) fn respond<B>(status: StatusCode, request_id: &str, body: B) -> Respo
 
 pub(super) fn insert(headers: &mut HeaderMap, name: HeaderName, value: &str) {
     // Harmless: Hearth generates all values itself: ids, numbers and base64.
-    if let Ok(value) = HeaderValue::from_str(value) {
+    if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
         headers.insert(name, value);
     }
 }

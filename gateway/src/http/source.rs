@@ -35,7 +35,7 @@ pub(super) fn resolve(
             source.ip = ip;
             chain.pop();
         }
-        match HeaderValue::try_from(chain.join(", ")) {
+        match HeaderValue::from_bytes(chain.join(", ").as_bytes()) {
             Ok(rest) if !rest.is_empty() => headers.insert(FORWARDED_FOR, rest),
             // Harmless: the entries come from valid headers, and a missing header grants nothing.
             Ok(_) | Err(_) => headers.remove(FORWARDED_FOR),

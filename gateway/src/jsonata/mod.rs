@@ -191,7 +191,6 @@ impl Drop for Process {
 }
 
 /// Evaluates the requests on standard input until it is closed, or until one exceeds a limit.
-#[must_use]
 pub fn serve_jsonata() -> ExitCode {
     static IS_SPENT: AtomicBool = AtomicBool::new(false);
     // It gets one message at the start of an evaluation, and one at its end.

@@ -166,7 +166,7 @@ impl Control for SharedController {
     ) -> Result<Response<pb::ControlResponse>, Status> {
         let request = decode_request(call.get_ref()).unwrap();
         let lose = |left: u32| left.checked_sub(1);
-        if self.0.not_done.fetch_update(SeqCst, SeqCst, lose).is_ok() {
+        if self.0.not_done.try_update(SeqCst, SeqCst, lose).is_ok() {
             let error = Error::new(ErrorCode::Unavailable, "no leader").with_reason(NOT_DONE);
             return Ok(Response::new(encode_response(&Err(error))));
         }
@@ -185,7 +185,7 @@ impl Control for SharedController {
             once.insert(call.token, response.clone());
         }
         let lost = &self.0.lost_responses;
-        if !is_read && lost.fetch_update(SeqCst, SeqCst, lose).is_ok() {
+        if !is_read && lost.try_update(SeqCst, SeqCst, lose).is_ok() {
             return Err(Status::unavailable("the answer was lost"));
         }
         Ok(Response::new(encode_response(&response)))
@@ -198,10 +198,10 @@ impl Control for SharedController {
         use pb::need_capacity_reply::Outcome;
         self.0.capacity_requests.fetch_add(1, SeqCst);
         let lose = |left: u32| left.checked_sub(1);
-        if self.0.not_done.fetch_update(SeqCst, SeqCst, lose).is_ok() {
+        if self.0.not_done.try_update(SeqCst, SeqCst, lose).is_ok() {
             return Err(Status::unavailable("no leader"));
         }
-        if self.0.unknown.fetch_update(SeqCst, SeqCst, lose).is_ok() {
+        if self.0.unknown.try_update(SeqCst, SeqCst, lose).is_ok() {
             return Ok(Response::new(pb::NeedCapacityReply {
                 outcome: Outcome::NotFound.into(),
                 ..pb::NeedCapacityReply::default()

@@ -63,9 +63,9 @@ async fn with_url(name: &'static str, memory_mib: u64) -> (Cluster, String) {
     (cluster, url)
 }
 
-/// Sends endless bodies on a new connection until one request is rejected. The accepted requests
-/// stay open until the result is dropped.
-async fn flood(url: &str, content_type: &str, length: usize) -> impl Sized {
+/// Sends endless bodies on a new connection until one request is rejected, and returns that response.
+/// The accepted requests stay open until the second value is dropped.
+async fn flood(url: &str, content_type: &str) -> (http::response::Parts, impl Sized) {
     let address = url.parse::<http::Uri>().unwrap();
     let address = address.authority().unwrap().as_str();
     let stream = TcpStream::connect(address).await.unwrap();
@@ -76,31 +76,35 @@ async fn flood(url: &str, content_type: &str, length: usize) -> impl Sized {
     let mut responses = FuturesUnordered::new();
     for _ in 0..12 {
         let request = http::Request::post(url).header(CONTENT_TYPE, content_type);
-        responses.push(client.send_request(request.body(endless_body(length)).unwrap()));
+        responses.push(client.send_request(request.body(endless_body(256 << 10)).unwrap()));
     }
     let rejected = responses.next().await.unwrap().unwrap();
-    let status = rejected.headers().get("grpc-status");
-    assert!(rejected.status() == 503 || status.is_some_and(|status| status == "14"));
-    (client, responses)
+    (rejected.into_parts().0, (client, responses))
 }
 
 /// Unauthenticated clients are limited to half of the memory, however many connections they open.
 #[tokio::test]
 async fn unauthenticated_bodies_leave_half_of_the_memory_to_others() {
     let (cluster, url) = with_url("open", 4).await;
-    let health = format!(
-        "http://{}/grpc.health.v1.Health/Check",
-        cluster.gateway.addr
-    );
-    let payload = format!("\"{}\"", "x".repeat(600 << 10));
-    for (url, content_type) in [(&url, "text/plain"), (&health, "application/grpc")] {
-        let mut floods = Vec::new();
-        for _ in 0..4 {
-            floods.push(flood(url, content_type, 256 << 10).await);
-        }
-        let response = cluster.invoke("echo", payload.clone()).await;
-        assert_eq!(response.status, 200, "{url}");
+    let mut floods = Vec::new();
+    for _ in 0..4 {
+        let (rejection, requests) = flood(&url, "text/plain").await;
+        assert_eq!(rejection.status, 503);
+        floods.push(requests);
     }
+    let payload = format!("\"{}\"", "x".repeat(600 << 10));
+    assert_eq!(cluster.invoke("echo", payload).await.status, 200);
+}
+
+/// Zeros are a series of empty gRPC messages, each of which is within the size limit.
+#[tokio::test]
+async fn a_health_check_is_rejected_at_its_second_message() {
+    let (cluster, _) = with_url("open", 4).await;
+    let address = cluster.gateway.addr;
+    let health = format!("http://{address}/grpc.health.v1.Health/Check");
+    let (rejection, _) = flood(&health, "application/grpc").await;
+    let status = tonic::Status::from_header_map(&rejection.headers).unwrap();
+    assert_eq!(status.code(), tonic::Code::Internal);
 }
 
 /// Unread responses must count toward the limit, because they are held until the client reads them,

@@ -311,7 +311,7 @@ impl OperationRun<'_> {
         let later = |last: u64| Some(events::next_number(last, now_ms));
         let last = self
             .last_event
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, later);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, later);
         events::document(
             self.stack.unique(),
             // Harmless: the update function always returns a value.

@@ -108,7 +108,7 @@ fn redirect(address: &str) -> Response<Bytes> {
     let mut response = Response::new(Bytes::new());
     *response.status_mut() = StatusCode::FOUND;
     // Harmless: a URL with control characters is omitted, to prevent header injection.
-    if let Ok(address) = HeaderValue::from_str(address) {
+    if let Ok(address) = HeaderValue::from_bytes(address.as_bytes()) {
         response.headers_mut().insert(LOCATION, address);
     }
     response

@@ -65,7 +65,7 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
 
 // Harmless: the parameters are valid constants, and the caller reports `None`.
 fn hash(password: &str, salt: &[u8]) -> Option<Vec<u8>> {
-    let params = Params::new(LOG_N, BLOCK, 1, HASH_LEN).ok()?;
+    let params = Params::new(LOG_N, BLOCK, 1).ok()?;
     let mut hash = vec![0; HASH_LEN];
     scrypt::scrypt(password.as_bytes(), salt, &params, &mut hash).ok()?;
     Some(hash)

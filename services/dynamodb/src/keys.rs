@@ -265,7 +265,7 @@ fn partition_hash(value: &Scalar) -> [u8; 3] {
         Scalar::Number(number) => context.consume(base_100(number)),
         Scalar::Binary(bytes) => context.consume(bytes),
     }
-    let [first, second, third, ..] = context.compute().0;
+    let [first, second, third, ..] = context.finalize().0;
     [first, second, third]
 }
 
@@ -278,8 +278,8 @@ fn base_100(number: &Number) -> Vec<u8> {
     }
     let padding = if exponent % 2 == 0 { "" } else { "0" };
     let digits = [padding, &digits, "0"].concat();
-    let pairs = digits.as_bytes().chunks_exact(2);
-    let pairs = pairs.map(|pair| (pair[0] - b'0') * 10 + (pair[1] - b'0'));
+    let pairs = digits.as_bytes().as_chunks().0.iter();
+    let pairs = pairs.map(|[tens, ones]| (tens - b'0') * 10 + (ones - b'0'));
     let [exponent, ..] = ((exponent + 1).div_euclid(2) - 64).to_le_bytes();
     if number.is_negative() {
         let terminator = (pairs.len() < 20).then_some(102);

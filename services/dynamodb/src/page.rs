@@ -129,7 +129,7 @@ impl<'a> ResultPage<'a> {
         let response = Response::default()
             .with_optional(
                 "Items",
-                Some(&self.items).filter(|_| request.selection != Selection::Count),
+                (request.selection != Selection::Count).then_some(&self.items),
             )
             .with_optional(
                 "ConsumedCapacity",

@@ -306,7 +306,7 @@ pub(crate) async fn attempt(cx: &Context, name: &str, number: u32) -> DeliveryOu
     let now = cx.platform.unix_ms();
     let noted = cx.update(name, |found: &mut StoredDocument<Connection>| {
         found.value.state = state.to_owned();
-        found.value.authorized_ms = Some(now).filter(|_| state == "AUTHORIZED");
+        found.value.authorized_ms = (state == "AUTHORIZED").then_some(now);
         Ok(())
     });
     match noted.await {

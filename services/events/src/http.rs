@@ -94,7 +94,7 @@ impl RequestDraft {
         let request = Request::builder().method(method);
         let mut request = request.uri(format!("{}{mark}{query}", self.url));
         for (name, value) in &self.headers {
-            request = request.header(name, value);
+            request = request.header(name, value.as_bytes());
         }
         let request = request.body(Bytes::from(body));
         request.map_err(|error| CallError::new("SDK_CLIENT_ERROR", error.to_string(), 400))

@@ -306,7 +306,7 @@ pub(crate) async fn with_grants(
         let is_retired = operation == "RetireGrant";
         // AWS on a grant's source ARN constraint: "It does not apply to RetireGrant operation."
         let source = limits.source_arn.filter(|_| !is_retired);
-        let grantee = Some(definition.grantee).filter(|_| is_allowed);
+        let grantee = is_allowed.then_some(definition.grantee);
         for principal in [grantee, definition.retiree.filter(|_| is_retired)] {
             let allowed = principal.map(|one| statement(one, operation, source.clone()));
             policy.statement.extend(allowed);

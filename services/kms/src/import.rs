@@ -250,7 +250,7 @@ pub(crate) async fn import_key_material(
     };
     let set = |address: &KeyRef, found: &mut StoredDocument<Key>| {
         let id = import(address, found, now_ms, &request)?;
-        Ok(Some(id).filter(|_| found.value.spec.is_symmetric()))
+        Ok(found.value.spec.is_symmetric().then_some(id))
     };
     let (address, id) = states::change(cx, &input.key_id, &STATES, set).await?;
     Ok(ImportKeyMaterialResponse {

@@ -138,7 +138,7 @@ pub(crate) fn target(uri: &Uri, is_signed: bool) -> String {
 
 pub(crate) fn set(headers: &mut HeaderMap, name: HeaderName, text: &str) {
     // Harmless: ids, names and error types are ASCII.
-    if let Ok(value) = HeaderValue::from_str(text) {
+    if let Ok(value) = HeaderValue::from_bytes(text.as_bytes()) {
         headers.insert(name, value);
     }
 }

@@ -85,7 +85,7 @@ impl Sequence {
         let now = cx.platform.unix_ms() << 20;
         let Self(last) = cx.part::<Self>();
         let after = |last: u64| now.max(last.saturating_add(1));
-        let update = last.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| {
+        let update = last.try_update(Ordering::Relaxed, Ordering::Relaxed, |last| {
             Some(after(last))
         });
         let number = after(update.unwrap_or_else(|last| last));

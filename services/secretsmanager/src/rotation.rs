@@ -301,7 +301,7 @@ pub(crate) async fn rotate_secret(
     Ok(RotateSecretResponse {
         arn: Some(arn(cx, &secret)),
         name: Some(secret.name),
-        version_id: Some(version).filter(|_| !request.is_test),
+        version_id: (!request.is_test).then_some(version),
     })
 }
 

@@ -43,7 +43,7 @@ impl Sequence {
         let step = |last: u64| Some(least.max(last.saturating_add(1)));
         let last = self
             .0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, step);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, step);
         // Harmless: `step` always returns a number, so the update cannot fail.
         let number = last.ok().and_then(step).unwrap_or(least);
         format!("1{number:019}")

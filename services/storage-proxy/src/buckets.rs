@@ -435,7 +435,7 @@ impl ObjectRequest<'_> {
             .uri(url)
             .extension(FormUpload);
         for (name, value) in &self.headers {
-            request = request.header(name, value);
+            request = request.header(name, value.as_bytes());
         }
         let request = request
             .header(CONTENT_SHA256, UNSIGNED_PAYLOAD)

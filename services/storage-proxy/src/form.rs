@@ -227,7 +227,7 @@ impl FormFields {
     pub fn redirect(&self, etag: &str) -> Option<String> {
         let is_url = |url: &&str| {
             let has_scheme = url.starts_with("http://") || url.starts_with("https://");
-            has_scheme && HeaderValue::from_str(url).is_ok()
+            has_scheme && HeaderValue::from_bytes(url.as_bytes()).is_ok()
         };
         let mut names = ["success_action_redirect", "redirect"].into_iter();
         let url = names.find_map(|name| self.get(name).filter(is_url))?;
@@ -262,7 +262,10 @@ impl FormFields {
             };
             let invalid = || invalid_argument(format!("The field {name} is not valid."));
             let header = HeaderName::try_from(header).map_err(|_| invalid())?;
-            headers.insert(header, HeaderValue::try_from(value).map_err(|_| invalid())?);
+            headers.insert(
+                header,
+                HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?,
+            );
         }
         Ok(headers)
     }

@@ -225,7 +225,8 @@ impl S3Url {
         let is_header = |pair: &mut (String, _)| is_significant(&pair.0.to_ascii_lowercase());
         for (name, value) in self.parameters.extract_if(.., is_header) {
             let invalid = || invalid_argument("A parameter is not a valid header.");
-            let value = HeaderValue::try_from(value.unwrap_or_default()).map_err(|_| invalid())?;
+            let value = HeaderValue::from_bytes(value.unwrap_or_default().as_bytes());
+            let value = value.map_err(|_| invalid())?;
             match headers.entry(HeaderName::try_from(&name).map_err(|_| invalid())?) {
                 Entry::Vacant(entry) => drop(entry.insert(value)),
                 Entry::Occupied(entry) if *entry.get() == value => {}

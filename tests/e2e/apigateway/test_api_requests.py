@@ -47,8 +47,8 @@ def rest(cluster):
     return cluster.client(service="apigateway")
 
 
-def function_uri(client, name, **members):
-    arn = create(client, name, {"app.py": ECHO}, **members)["FunctionArn"]
+def function_uri(client, name, code=ECHO, **members):
+    arn = create(client, name, {"app.py": code}, **members)["FunctionArn"]
     permit_service(client, arn, "apigateway")
     return f"arn:aws:apigateway:us-east-1:lambda:path/2015-03-31/functions/{arn}/invocations"
 
@@ -103,6 +103,18 @@ def test_a_function_gets_headers_as_sent_and_a_decompressed_body(cluster, client
     assert send(cluster, api, body=gzip.compress(bytes(11 << 20)), headers=headers).status == 413
     response = send(cluster, api, headers={"Accept-Encoding": "gzip"})
     assert response.headers["Content-Encoding"] == "gzip" and "headers" in json.loads(gzip.decompress(response.data))
+
+
+def test_a_header_that_is_not_ascii_reaches_the_client_as_utf8(cluster, client, rest, name):
+    code = 'def handler(event, context):\n    return {"statusCode": 200, "headers": {"x-file": "Übung.pdf"}}'
+    proxy = {"type": "AWS_PROXY", "integrationHttpMethod": "POST", "uri": function_uri(client, name, code)}
+    mapped = define(rest, {"type": "MOCK", "requestTemplates": {"application/json": '{"statusCode": 200}'}})
+    header = "method.response.header.x-file"
+    rest.put_method_response(**mapped, statusCode="200", responseParameters={header: False})
+    rest.put_integration_response(**mapped, statusCode="200", responseParameters={header: "'Übung.pdf'"})
+
+    for place in (define(rest, proxy), mapped):
+        assert send(cluster, deploy(rest, place)).headers["x-file"].encode("latin-1").decode() == "Übung.pdf"
 
 
 def test_proxies_keep_the_encoding_of_the_path_and_of_the_response(cluster, rest, backend):

@@ -18,7 +18,7 @@ import zlib
 import boto3
 import botocore.config
 import pytest
-from botocore.auth import SigV4Auth
+from botocore.auth import S3SigV4Auth, SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
@@ -191,7 +191,7 @@ def test_system_headers_are_returned_as_they_were_sent(s3, name):
         for key in ("k", "parts", "kept", "replaced"):
             assert header("content-disposition", key, read) == disposition.encode()
             assert header("content-type", key, read) == options["ContentType"].encode()
-        assert header("content-disposition", read=read, ResponseContentDisposition="inline") == b"inline"
+        assert header("content-disposition", read=read, ResponseContentDisposition="Ü") == "Ü".encode()
 
     # Browsers send Latin-1, and boto3 cannot send an `Expires` that is not a date.
     headers = {"Content-Disposition": disposition.encode("latin-1"), "Expires": "0"}
@@ -226,6 +226,7 @@ def test_the_checksums_of_an_upload_in_parts_are_verified(s3, name, kind):
 
     assert code(lambda: complete(parts, "AAAAAA==")) == ("BadDigest", 400)
     assert code(lambda: complete([parts[0], {**parts[1], "ChecksumCRC32": "AAAAAA=="}], whole)) == ("InvalidPart", 400)
+    assert code(lambda: complete([parts[0], {**parts[1], "ChecksumMD5": "AA=="}], whole)) == ("InvalidRequest", 400)
     assert complete(parts, whole) == (whole if kind == "FULL_OBJECT" else f"{whole}-2")
     assert s3.get_object(Bucket=name, Key="k")["Body"].read() == b"".join(pieces)
     assert code(s3.put_object, Bucket=name, Key="k", Body=b"", ContentMD5="MTIz") == ("InvalidDigest", 400)
@@ -651,6 +652,16 @@ def test_encryption_that_does_not_apply_is_rejected(cluster, s3, name):
     assert code(reader.get_object, **place) == ("InvalidArgument", 400)
 
 
+def test_a_key_with_a_control_character_does_not_fail_a_list(cluster, s3, name):
+    make(s3, name)
+    s3.put_object(Bucket=name, Key="a\x01b")
+    # boto3 would ask for URL-encoded keys, which most clients do not.
+    request = AWSRequest("GET", f"{cluster.info['endpoint']}/{name}?list-type=2")
+    S3SigV4Auth(s3._get_credentials(), "s3", cluster.info["region"]).add_auth(request)
+    with urllib.request.urlopen(urllib.request.Request(request.url, headers=dict(request.headers))) as response:
+        assert b"<KeyCount>1</KeyCount>" in response.read()
+
+
 def test_a_bucket_can_block_customer_keys(s3, name):
     def block(kind):
         rule = {
@@ -663,6 +674,7 @@ def test_a_bucket_can_block_customer_keys(s3, name):
     upload = {"Bucket": name, "Key": "k", "SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
     block("SSE-C")
     assert code(s3.put_object, **upload) == ("AccessDenied", 403)
+    assert code(block, kind="SSE-X") == ("MalformedXML", 400)
     block("NONE")
     assert s3.put_object(**upload)["SSECustomerAlgorithm"] == "AES256"
 

@@ -21,7 +21,6 @@ use crate::world;
 const CPU_SECONDS_A_RUN: &str = "180";
 
 /// Runs the command of the arguments.
-#[must_use]
 pub fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = args.iter().map(String::as_str).collect();

@@ -355,7 +355,7 @@ mod tests {
     use std::time::Duration;
 
     use hearth_node::net::TcpNet;
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::io::AsyncReadExt as _;
     use tokio::net::TcpListener;
 
     use super::*;

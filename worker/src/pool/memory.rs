@@ -308,9 +308,7 @@ impl MemoryLedger {
             PEAK_EVERY_US
         };
         let read = |last| (now_us.saturating_sub(last) >= every_us).then_some(now_us);
-        self.peak_read_us
-            .fetch_update(Relaxed, Relaxed, read)
-            .is_ok()
+        self.peak_read_us.try_update(Relaxed, Relaxed, read).is_ok()
     }
 }
 
@@ -511,7 +509,7 @@ impl MemoryCharge {
         let admitted = totals
             .admitted
             .0
-            .fetch_update(Relaxed, Relaxed, |admitted_mib| {
+            .try_update(Relaxed, Relaxed, |admitted_mib| {
                 let worker = WorkerUsage {
                     total_mib: ledger.policy.total_mib,
                     credit_mib: ledger.policy.credit_mib(),

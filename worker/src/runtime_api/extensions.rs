@@ -152,7 +152,7 @@ fn registered(head: &Parts, sandbox: &Sandbox, identifier: &str) -> HttpResponse
 
 fn put(response: &mut HttpResponse, name: HeaderName, text: &str) {
     // Harmless: The values are UUIDs, which are valid in a header.
-    if let Ok(value) = HeaderValue::from_str(text) {
+    if let Ok(value) = HeaderValue::from_bytes(text.as_bytes()) {
         response.headers_mut().insert(name, value);
     }
 }

@@ -190,7 +190,7 @@ fn event(delivery: RuntimeEvent) -> HttpResponse {
     let mut put = |name: HeaderName, text: String| {
         // Harmless: Text with control characters cannot be sent in any header.
         if !text.is_empty()
-            && let Ok(value) = HeaderValue::try_from(text)
+            && let Ok(value) = HeaderValue::from_bytes(text.as_bytes())
         {
             headers.insert(name, value);
         }

@@ -41,7 +41,7 @@ impl MemoryBudget {
         };
         // Harmless: The error only means that the budget is full, as `None` does.
         self.reserved_mib
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, taken)
+            .try_update(Ordering::AcqRel, Ordering::Acquire, taken)
             .ok()?;
         Some(MemoryReservation {
             memory: Arc::clone(self),

@@ -95,7 +95,7 @@ impl CopiesMonitor {
     pub(crate) async fn run(&self, controller: &Controller) -> Infallible {
         let set_metrics = register_metrics(controller);
         if self.replicas.is_none() && !self.is_on_controllers {
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
         loop {
             let status = query(controller.storage_net.clone(), &self.storage_address).await;

@@ -382,7 +382,7 @@ mod tests {
     //! Tests of the store on sled: openraft's own suite, and more tests for restarts, identity and
     //! damage.
 
-    use openraft::storage::{RaftLogReader as _, RaftLogStorage as _, RaftLogStorageExt as _};
+    use openraft::storage::RaftLogStorageExt as _;
     use openraft::testing::log::{StoreBuilder, Suite};
     use openraft::{EntryPayload, StorageError};
     use tempfile::TempDir;

@@ -254,7 +254,7 @@ impl ResponseHead {
     pub fn ok(content_type: &str) -> Self {
         let mut headers = HeaderMap::new();
         // Harmless: a response is valid without a content type.
-        if let Ok(value) = HeaderValue::from_str(content_type) {
+        if let Ok(value) = HeaderValue::from_bytes(content_type.as_bytes()) {
             headers.insert(CONTENT_TYPE, value);
         }
         let status = StatusCode::OK;
@@ -345,7 +345,7 @@ fn header_value(fields: Value) -> Result<HeaderValue, MalformedResponse> {
     let Value::String(text) = scalar_as_text(fields) else {
         return Err(BAD_HEADER);
     };
-    HeaderValue::try_from(text).map_err(|_| BAD_HEADER)
+    HeaderValue::from_bytes(text.as_bytes()).map_err(|_| BAD_HEADER)
 }
 
 /// Converts a number or a boolean to a string, as AWS does wherever it expects one.

@@ -83,7 +83,7 @@ pub fn forwarded_headers(
     }
     for (name, value) in proxy_headers(sent, connection) {
         // Harmless: the values consist of valid header values, a host name and numbers.
-        if let Ok(value) = HeaderValue::try_from(value) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             headers.insert(name, value);
         }
     }

@@ -187,8 +187,8 @@ fn from_decimal(digits: &str) -> Option<[u8; 24]> {
         }
     }
     let mut bytes = [0; 24];
-    for (chunk, limb) in bytes.chunks_exact_mut(4).zip(limbs) {
-        chunk.copy_from_slice(&limb.to_be_bytes());
+    for (chunk, limb) in bytes.as_chunks_mut().0.iter_mut().zip(limbs) {
+        *chunk = limb.to_be_bytes();
     }
     Some(bytes)
 }

@@ -70,7 +70,7 @@ impl RateLimiter {
             // Harmless: The rejection is returned through `wait`.
             taken.map_err(|rejected| wait = rejected.wait).ok()
         };
-        let taken = self.full_at.fetch_update(Relaxed, Relaxed, one);
+        let taken = self.full_at.try_update(Relaxed, Relaxed, one);
         taken.map(drop).map_err(|_| wait)
     }
 
@@ -78,7 +78,7 @@ impl RateLimiter {
         if let Some(rate) = self.rate() {
             let changed = |full_at| Some(change(rate, full_at));
             // Harmless: The update cannot fail, because `changed` never returns `None`.
-            let _ = self.full_at.fetch_update(Relaxed, Relaxed, changed);
+            let _ = self.full_at.try_update(Relaxed, Relaxed, changed);
         }
     }
 
@@ -228,7 +228,7 @@ impl PoolQuota {
     /// Takes a spare permit for an invocation that is about to wait. Returns false if none is left.
     pub(crate) fn take_spare(&self) -> bool {
         let less_one = |left: u32| left.checked_sub(1);
-        let taken = self.spare.fetch_update(Relaxed, Relaxed, less_one);
+        let taken = self.spare.try_update(Relaxed, Relaxed, less_one);
         taken.is_ok()
     }
 }

@@ -36,7 +36,7 @@ pub(crate) struct PoolSlot {
 /// Subtracts one, but not below zero.
 fn decrement(counter: &AtomicU32) {
     // Harmless: It fails only at zero, where the counter stays.
-    let _ = counter.fetch_update(Relaxed, Relaxed, |n| n.checked_sub(1));
+    let _ = counter.try_update(Relaxed, Relaxed, |n| n.checked_sub(1));
 }
 
 impl PoolSlot {
@@ -70,7 +70,7 @@ impl PoolSlot {
         // Harmless: It fails only at zero, where the counter stays.
         let _ = self
             .local
-            .fetch_update(Relaxed, Relaxed, |n| n.checked_sub(1));
+            .try_update(Relaxed, Relaxed, |n| n.checked_sub(1));
     }
 
     /// Applies the total number of invocations that the worker has admitted. Returns how many new
@@ -321,7 +321,7 @@ impl WorkerTables {
         let needed = u64::from(memory_mib);
         let take = |counter: &AtomicU64, mib: u64| {
             let less = |free: u64| Some(free.saturating_sub(mib));
-            let before = counter.fetch_update(Relaxed, Relaxed, less);
+            let before = counter.try_update(Relaxed, Relaxed, less);
             mib.saturating_sub(before.unwrap_or(0))
         };
         // Idle sandboxes are evicted if the free memory is not enough.

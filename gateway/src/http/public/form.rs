@@ -173,7 +173,7 @@ impl FormRequest<'_> {
             }
             (None, _) => (StatusCode::NO_CONTENT, String::new()),
         };
-        headers.extend(HeaderValue::try_from(location).map(|value| (LOCATION, value)));
+        headers.extend(HeaderValue::from_bytes(location.as_bytes()).map(|value| (LOCATION, value)));
         let mut response = Response::new(Body::from(body));
         (*response.status_mut(), *response.headers_mut()) = (status, headers);
         response
@@ -194,8 +194,7 @@ fn frames<'a>(
             Ok(frame) => frame?.map_err(malformed),
             Err(elapsed) => Err(malformed(elapsed)),
         };
-        let spend =
-            |bytes| allowance.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(bytes));
+        let spend = |bytes| allowance.try_update(Relaxed, Relaxed, |left| left.checked_sub(bytes));
         let frame = frame.and_then(|frame| spend(frame.len()).map(|_| frame).map_err(malformed));
         Some((frame, frames))
     })

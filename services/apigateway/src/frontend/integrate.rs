@@ -178,7 +178,7 @@ pub(super) fn set(headers: &mut HeaderMap, mapping: &Mapping, values: Vec<String
     // Harmless: a value with control characters is omitted, to prevent header injection.
     let values = values
         .into_iter()
-        .filter_map(|value| HeaderValue::try_from(value).ok());
+        .filter_map(|value| HeaderValue::from_bytes(value.as_bytes()).ok());
     values.for_each(|value| {
         headers.append(&name, value);
     });

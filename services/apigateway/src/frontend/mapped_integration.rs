@@ -294,7 +294,7 @@ fn override_headers(headers: &mut HeaderMap, values: Vec<(String, Vec<String>)>)
         headers.remove(&name);
         let values = values
             .into_iter()
-            .filter_map(|value| HeaderValue::try_from(value).ok());
+            .filter_map(|value| HeaderValue::from_bytes(value.as_bytes()).ok());
         values.for_each(|value| {
             headers.append(&name, value);
         });
@@ -350,7 +350,7 @@ fn respond(
         body = rendered.text.into();
         overrides = Cow::Owned(rendered.overrides);
         // Harmless: a template key that is not a valid header value leaves the default type.
-        if let Ok(kind) = HeaderValue::from_str(kind) {
+        if let Ok(kind) = HeaderValue::from_bytes(kind.as_bytes()) {
             headers.insert(CONTENT_TYPE, kind);
         }
     }

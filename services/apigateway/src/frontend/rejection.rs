@@ -187,7 +187,7 @@ impl GatewayRejection {
             .and_then(|code| StatusCode::from_u16(code).ok())
             .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let headers = response.headers_mut();
-        if let Ok(value) = HeaderValue::from_str(&content_type) {
+        if let Ok(value) = HeaderValue::from_bytes(content_type.as_bytes()) {
             headers.insert(http::header::CONTENT_TYPE, value);
         }
         headers.insert("x-amzn-errortype", HeaderValue::from_static(self.error));
@@ -204,7 +204,9 @@ impl GatewayRejection {
                 *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
                 break;
             };
-            let value = values.first().map(|value| HeaderValue::from_str(value));
+            let value = values
+                .first()
+                .map(|value| HeaderValue::from_bytes(value.as_bytes()));
             if let (Ok(name), Some(Ok(value))) = (name, value) {
                 response.headers_mut().insert(name, value);
             }

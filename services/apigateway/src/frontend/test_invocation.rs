@@ -156,7 +156,7 @@ fn headers(
         headers.remove(&name);
         for value in values
             .into_iter()
-            .filter_map(|value| http::HeaderValue::try_from(value).ok())
+            .filter_map(|value| http::HeaderValue::from_bytes(value.as_bytes()).ok())
         {
             headers.append(&name, value);
         }

@@ -86,7 +86,7 @@ async fn token(
     let challenge = |details: &str| {
         let mut response = unauthorized();
         // Harmless: the response is a 401 with or without this header.
-        if let Ok(value) = HeaderValue::try_from(format!("Bearer{details}")) {
+        if let Ok(value) = HeaderValue::from_bytes(format!("Bearer{details}").as_bytes()) {
             response.headers_mut().insert(WWW_AUTHENTICATE, value);
         }
         response

@@ -216,7 +216,7 @@ async fn fetch(routed: &RoutedRequest<'_>, integration: &Integration) -> Respons
         routed.address.domain
     );
     // Harmless: IP addresses and the request's host are valid in a header.
-    if let Ok(value) = HeaderValue::try_from(forwarded) {
+    if let Ok(value) = HeaderValue::from_bytes(forwarded.as_bytes()) {
         headers.append("forwarded", value);
     }
     *request.headers_mut() = headers;

@@ -180,7 +180,10 @@ impl RoutedRequest<'_> {
 }
 
 fn change_header(headers: &mut HeaderMap, action: &str, name: &str, value: &str) {
-    let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) else {
+    let (Ok(name), Ok(value)) = (
+        HeaderName::try_from(name),
+        HeaderValue::from_bytes(value.as_bytes()),
+    ) else {
         return;
     };
     match action {

@@ -265,7 +265,7 @@ impl Message<'_> {
         let of_client = texts("headers").filter_map(|(name, value)| {
             Some((
                 HeaderName::try_from(name).ok()?,
-                HeaderValue::try_from(value).ok()?,
+                HeaderValue::from_bytes(value.as_bytes()).ok()?,
             ))
         });
         let of_client: HeaderMap = of_client.collect();
@@ -288,7 +288,10 @@ impl Message<'_> {
                     ParameterLocation::Query => query.push((name.to_owned(), value)),
                     ParameterLocation::Path => uri = uri.replace(&format!("{{{name}}}"), &value),
                     ParameterLocation::Header => {
-                        let header = (HeaderName::try_from(name), HeaderValue::try_from(value));
+                        let header = (
+                            HeaderName::try_from(name),
+                            HeaderValue::from_bytes(value.as_bytes()),
+                        );
                         if let (Ok(name), Ok(value)) = header {
                             headers.insert(name, value);
                         }

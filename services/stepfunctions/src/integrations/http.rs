@@ -298,7 +298,7 @@ impl Draft {
             request = request.header("content-type", content_type);
         }
         let request = self.headers.iter().fold(request, |request, (name, value)| {
-            request.header(name, value)
+            request.header(name, value.as_bytes())
         });
         request
             .extension(super::RESULT_PREFIX)

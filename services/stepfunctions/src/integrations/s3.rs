@@ -157,13 +157,13 @@ pub(crate) async fn send(
             }
             ("Metadata", Value::Object(all), ..) => {
                 request = all.iter().fold(request, |request, (name, value)| {
-                    request.header(format!("{METADATA}{name}"), as_text(value))
+                    request.header(format!("{METADATA}{name}"), as_text(value).as_bytes())
                 });
             }
             (_, _, Some(parameter), _) => {
                 query.push(format!("{parameter}={}", encode(&as_text(value))))
             }
-            (_, _, _, Some(header)) => request = request.header(header, as_text(value)),
+            (_, _, _, Some(header)) => request = request.header(header, as_text(value).as_bytes()),
             _ => return Err(super::unsupported_field(name)),
         }
     }

@@ -134,7 +134,7 @@ pub(super) fn to_input(value: Value, shape: Option<&Shape>) -> Result<Value, Cal
                     && matches!(member.shape.kind, ShapeKind::Blob { .. });
                 input.insert(
                     member.name.to_owned(),
-                    to_input(value, Some(member.shape).filter(|_| !is_raw))?,
+                    to_input(value, (!is_raw).then_some(member.shape))?,
                 );
             }
             input.into()

@@ -11,7 +11,7 @@ use s3s::{S3Error, S3ErrorCode, S3Result, s3_error};
 
 use super::customer_keys::EncryptionInfo;
 use super::error::{self, RequestError};
-use super::files::{ChecksumValue, DEFAULT_ALGORITHM, DeclaredDigests};
+use super::files::{ChecksumValue, DEFAULT_ALGORITHM, DeclaredDigests, unsupported_checksum};
 use super::parts::Part;
 use super::store::{BucketStore, FileChanges};
 use super::uploads::{self, PART_NUMBER_MAX, StoredPart, Upload, UploadRef};
@@ -41,13 +41,24 @@ fn invalid_part(upload: &str, part: &CompletedPart) -> S3Error {
 
 /// Checks the checksum that a client lists for a part.
 fn check_sum(id: &str, upload: &Upload, part: &CompletedPart, stored: &StoredPart) -> S3Result<()> {
+    let unsupported = [
+        &part.checksum_md5,
+        &part.checksum_sha512,
+        &part.checksum_xxhash3,
+        &part.checksum_xxhash64,
+        &part.checksum_xxhash128,
+    ];
+    if unsupported.iter().any(|sum| sum.is_some()) {
+        return Err(unsupported_checksum());
+    }
+
     let listed = Checksum {
         checksum_crc32: part.checksum_crc32.clone(),
         checksum_crc32c: part.checksum_crc32c.clone(),
         checksum_crc64nvme: part.checksum_crc64nvme.clone(),
         checksum_sha1: part.checksum_sha1.clone(),
         checksum_sha256: part.checksum_sha256.clone(),
-        checksum_type: None,
+        ..Default::default()
     };
     let sums = DeclaredDigests::sums(&listed).into_iter();
     let mut sums = sums.filter_map(|(name, value)| Some((name, value?)));
@@ -168,7 +179,7 @@ fn multipart_etag<'a>(parts: impl ExactSizeIterator<Item = &'a str>) -> String {
         // Harmless: the store writes the tags of parts in hex, and the result is only a label.
         md5.consume(hex::decode(etag).unwrap_or_else(|_| Vec::new()));
     }
-    format!("{}-{count}", hex::encode(md5.compute().0))
+    format!("{}-{count}", hex::encode(md5.finalize().0))
 }
 
 /// Returns the checksum of the parts' checksums.
@@ -357,6 +368,7 @@ pub(super) async fn complete(
         checksum_sha1: input.checksum_sha1,
         checksum_sha256: input.checksum_sha256,
         checksum_type: input.checksum_type,
+        ..Default::default()
     };
     let upload = UploadRef::new(input.bucket.clone(), input.key.clone(), input.upload_id);
     let etags = listed

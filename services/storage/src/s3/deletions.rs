@@ -159,7 +159,7 @@ pub(super) async fn delete_several(
     });
     let (deleted, errors) = deleted.await?;
     Ok(DeleteObjectsOutput {
-        deleted: Some(deleted).filter(|_| wanted.quiet != Some(true)),
+        deleted: (wanted.quiet != Some(true)).then_some(deleted),
         errors: Some(errors),
         ..DeleteObjectsOutput::default()
     })

@@ -410,6 +410,14 @@ mod tests {
             ),
             ("<Filter/><NoncurrentVersionTransition/>", "MalformedXML"),
             (
+                "<Filter/><Expiration><Days>7</Days></Expiration><DelMarkerExpiration><Days>7</Days></DelMarkerExpiration>",
+                "MalformedXML",
+            ),
+            (
+                "<Filter/><Expiration><Days>7</Days><ExpiredObjectAllVersions>true</ExpiredObjectAllVersions></Expiration>",
+                "MalformedXML",
+            ),
+            (
                 "<Filter><Prefix/><ObjectSizeGreaterThan>5</ObjectSizeGreaterThan></Filter>",
                 "MalformedXML",
             ),

@@ -87,7 +87,7 @@ struct ObjectHeaders(HeaderMap);
 impl ObjectHeaders {
     fn set(&mut self, name: HeaderName, text: Option<String>) {
         // Harmless: each text came from a header, or is ASCII.
-        if let Some(Ok(value)) = text.map(HeaderValue::try_from) {
+        if let Some(Ok(value)) = text.map(|text| HeaderValue::from_bytes(text.as_bytes())) {
             self.0.insert(name, value);
         }
     }
@@ -160,7 +160,7 @@ impl ObjectHeaders {
             if let (Some(name), Some(text)) = (parameter.strip_prefix("response-"), text) {
                 let invalid = || s3_error!(InvalidArgument, "The value of {parameter} is invalid.");
                 let name = HeaderName::try_from(name).map_err(|_| invalid())?;
-                let value = HeaderValue::try_from(text).map_err(|_| invalid())?;
+                let value = HeaderValue::from_bytes(text.as_bytes()).map_err(|_| invalid())?;
                 self.0.insert(name, value);
             }
         }

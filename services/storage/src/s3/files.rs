@@ -374,7 +374,7 @@ impl FileStore {
             reservation,
             ..
         } = *encoder;
-        let (md5, sums) = (md5.compute().0, sums.finalize());
+        let (md5, sums) = (md5.finalize().0, sums.finalize());
         Ok(WrittenFile {
             sum: declared.check(&md5, &sums)?,
             default_sum: sums.checksum_crc64nvme.map(|value| ChecksumValue {

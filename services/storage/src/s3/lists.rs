@@ -172,7 +172,7 @@ pub(super) async fn objects_v2(
     let max_entries = wanted.max_entries;
     let (page, owners, headers) = page(store, input.bucket.clone(), wanted).await?;
     let encoding = Encoding::new(input.encoding_type)?;
-    let owners = Some(&owners).filter(|_| input.fetch_owner == Some(true));
+    let owners = (input.fetch_owner == Some(true)).then_some(&owners);
     let output = ListObjectsV2Output {
         name: Some(input.bucket),
         prefix: Some(encoding.of(input.prefix.unwrap_or_default())),

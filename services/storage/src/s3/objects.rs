@@ -82,7 +82,7 @@ macro_rules! declared {
                 checksum_crc64nvme: $input.checksum_crc64nvme.take(),
                 checksum_sha1: $input.checksum_sha1.take(),
                 checksum_sha256: $input.checksum_sha256.take(),
-                checksum_type: None,
+                ..Default::default()
             },
             needs_default: false,
         }
@@ -356,6 +356,7 @@ pub(super) async fn copy(
             checksum_sha1: sum.checksum_sha1,
             checksum_sha256: sum.checksum_sha256,
             checksum_type: sum.checksum_type,
+            ..Default::default()
         }),
         copy_source_version_id: copy_source_version_id.filter(|id| id != versions::NULL),
         version_id,

@@ -144,6 +144,7 @@ fn page(parts: &[Part], max: Option<i32>, marker: Option<i32>) -> GetObjectAttri
             checksum_crc64nvme: sum.checksum_crc64nvme,
             checksum_sha1: sum.checksum_sha1,
             checksum_sha256: sum.checksum_sha256,
+            ..Default::default()
         }
     });
     let page: Vec<_> = page.collect();

@@ -67,7 +67,7 @@ fn not_modified(version: &Version) -> S3Error {
         ),
     ] {
         // Harmless: an entity tag is hexadecimal, and the other value came from a header.
-        if let Some(Ok(value)) = text.map(|text| HeaderValue::from_str(text)) {
+        if let Some(Ok(value)) = text.map(|text| HeaderValue::from_bytes(text.as_bytes())) {
             headers.insert(name, value);
         }
     }

@@ -139,7 +139,7 @@ fn normalize_headers(headers: &mut HeaderMap) -> S3Result<()> {
             ],
         ));
     }
-    // The s3s crate ignores the checksums of algorithms that it does not know.
+    // The handlers would ignore the checksums of other algorithms.
     let mut checksums = headers
         .keys()
         .filter_map(|name| name.as_str().strip_prefix("x-amz-checksum-"));

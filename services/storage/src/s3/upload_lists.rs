@@ -50,6 +50,7 @@ pub(super) async fn of_parts(
             checksum_crc64nvme: sum.checksum_crc64nvme,
             checksum_sha1: sum.checksum_sha1,
             checksum_sha256: sum.checksum_sha256,
+            ..Default::default()
         }
     });
     let mut listed: Vec<Part> = listed.collect();

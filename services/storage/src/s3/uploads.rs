@@ -409,6 +409,7 @@ pub(super) async fn copy_part(
             checksum_crc64nvme: sum.checksum_crc64nvme,
             checksum_sha1: sum.checksum_sha1,
             checksum_sha256: sum.checksum_sha256,
+            ..Default::default()
         }),
         copy_source_version_id,
         server_side_encryption: shown.by_cluster,

@@ -228,7 +228,7 @@ fn with_marker(mut error: S3Error, marker: &Version) -> S3Error {
         ("x-amz-version-id", &marker.version),
     ] {
         // Harmless: a version id is ASCII.
-        if let Ok(value) = HeaderValue::from_str(text) {
+        if let Ok(value) = HeaderValue::from_bytes(text.as_bytes()) {
             headers.insert(name, value);
         }
     }

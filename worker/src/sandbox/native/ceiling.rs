@@ -121,7 +121,7 @@ impl Ledger {
         let part = |granted: u64| bytes.min(limit.saturating_sub(granted));
         let add = |granted: u64| Some(granted + part(granted));
         self.granted_bytes
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, add)
             .map_or(0, part)
     }
 

@@ -52,7 +52,6 @@ const WORKER: u64 = 0;
 const EVENTS: usize = 64;
 
 /// Runs the spawner on the socket that is standard input. Returns the exit code of the process.
-#[must_use]
 pub fn main() -> std::process::ExitCode {
     match serve() {
         Ok(()) => std::process::ExitCode::SUCCESS,

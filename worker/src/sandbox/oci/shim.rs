@@ -45,7 +45,6 @@ const CALL_DEADLINE: Duration = Duration::from_secs(30);
 const CALL_PAUSE: Duration = Duration::from_millis(2);
 
 /// Runs the shim on the socket that is standard input. Returns the exit code of the process.
-#[must_use]
 pub fn main() -> ExitCode {
     // The same command runs as the first process inside a sandbox.
     if std::process::id() == 1 {

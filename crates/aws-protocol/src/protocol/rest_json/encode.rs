@@ -93,7 +93,7 @@ fn header_value(value: &Value) -> Result<HeaderValue, ApiError> {
         Value::String(text) => text.clone(),
         other => other.to_string(),
     };
-    HeaderValue::from_str(&text).map_err(|error| {
+    HeaderValue::from_bytes(text.as_bytes()).map_err(|error| {
         ApiError::internal_failure("an output member does not fit into a header").with_source(error)
     })
 }

@@ -80,19 +80,19 @@ pub(super) async fn create_pair(
     ends: &LinkEnds,
 ) -> io::Result<()> {
     let ((name, index), serial, outside) = (ends.inside, ends.serial, ends.outside());
-    let peer = LinkUnspec::new_with_name(&format!("s{serial}"))
+    let peer = LinkUnspec::new_with_name(format!("s{serial}"))
         .setns_by_fd(router.namespace.as_raw_fd())
-        .index(outside)
+        .ifindex(outside)
         .build();
     let pair = LinkMessageBuilder::<LinkVeth>::new(name, "unused")
-        .set_info_data(InfoData::Veth(InfoVeth::Peer(peer)))
-        .index(index)
+        .set_info_data(InfoData::Veth(vec![InfoVeth::Peer(peer)]))
+        .ifindex(index)
         .up()
         .build();
     inside.link().add(pair).execute().await.map_err(io_error)?;
     up(&router.handle, outside).await?;
     let gateway = router.handle.address();
-    let gateway = gateway.add(outside, IpAddr::V4(ends.gateway), 32);
+    let gateway = gateway.add_ip(outside, IpAddr::V4(ends.gateway), 32);
     gateway.execute().await.map_err(io_error)
 }
 
@@ -105,15 +105,15 @@ pub(super) async fn assign(
     address: Ipv4Addr,
 ) -> io::Result<()> {
     let ((_, index), outside) = (ends.inside, ends.outside());
-    let own = inside.address().add(index, IpAddr::V4(address), 32);
+    let own = inside.address().add_ip(index, IpAddr::V4(address), 32);
     own.execute().await.map_err(io_error)?;
-    let out = RouteMessageBuilder::<Ipv4Addr>::new()
+    let out = RouteMessageBuilder::<Ipv4Addr>::new_static()
         .gateway(ends.gateway)
         .output_interface(index)
         .onlink()
         .build();
     inside.route().add(out).execute().await.map_err(io_error)?;
-    let back = RouteMessageBuilder::<Ipv4Addr>::new()
+    let back = RouteMessageBuilder::<Ipv4Addr>::new_static()
         .destination_prefix(address, 32)
         .output_interface(outside)
         .scope(RouteScope::Link)
@@ -121,8 +121,7 @@ pub(super) async fn assign(
     router
         .handle
         .route()
-        .add(back)
-        .replace()
+        .replace(back)
         .execute()
         .await
         .map_err(io_error)

@@ -187,7 +187,7 @@ impl PrivateLink for WaitingLink {
 
 /// Brings down the first device of a namespace, if the namespace has one.
 async fn down(handle: &Handle) -> io::Result<()> {
-    let change = LinkUnspec::new_with_index(INSIDE).down().build();
+    let change = LinkUnspec::new_with_ifindex(INSIDE).down().build();
     match handle.link().set(change).execute().await.map_err(io_error) {
         Err(error) if error.raw_os_error() == Some(libc::ENODEV) => Ok(()),
         done => done,
@@ -200,7 +200,7 @@ async fn macvlan(host: &Handle, link: &NetworkLink, namespace: &File) -> io::Res
     let parent = nix::net::if_::if_nametoindex(link.device.as_str())?;
     let device = LinkMacVlan::new(UPLINK, parent, MacVlanMode::Bridge)
         .setns_by_fd(namespace.as_raw_fd())
-        .index(INSIDE)
+        .ifindex(INSIDE)
         .build();
     host.link().add(device).execute().await.map_err(io_error)
 }
@@ -213,10 +213,10 @@ async fn route(
     link: &NetworkLink,
 ) -> io::Result<()> {
     up(router, INSIDE).await?;
-    let added = router.address().add(INSIDE, IpAddr::V4(primary), prefix);
+    let added = router.address().add_ip(INSIDE, IpAddr::V4(primary), prefix);
     added.execute().await.map_err(io_error)?;
     for route in &link.routes {
-        let message = RouteMessageBuilder::<Ipv4Addr>::new()
+        let message = RouteMessageBuilder::<Ipv4Addr>::new_static()
             .destination_prefix(route.to.first(), route.to.prefix())
             .gateway(route.via)
             .build();

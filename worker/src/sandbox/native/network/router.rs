@@ -117,7 +117,7 @@ fn address(number: u32, host: u32) -> Ipv4Addr {
 /// Brings an interface up. This is a separate step, because the second interface of a veth pair
 /// cannot be created in the up state.
 pub(super) async fn up(handle: &Handle, index: u32) -> io::Result<()> {
-    let change = LinkUnspec::new_with_index(index).up().build();
+    let change = LinkUnspec::new_with_ifindex(index).up().build();
     handle.link().set(change).execute().await.map_err(io_error)
 }
 
@@ -130,11 +130,11 @@ async fn uplink(host: &Handle, router: &Handle, namespace: &File) -> io::Result<
     for number in 0..TRIES_MAX {
         let peer = LinkUnspec::new_with_name(UPLINK)
             .setns_by_fd(namespace.as_raw_fd())
-            .index(index(number))
+            .ifindex(index(number))
             .build();
-        let pair = LinkMessageBuilder::<LinkVeth>::new(&interface(number), UPLINK)
-            .set_info_data(InfoData::Veth(InfoVeth::Peer(peer)))
-            .index(index(number))
+        let pair = LinkMessageBuilder::<LinkVeth>::new(interface(number), UPLINK)
+            .set_info_data(InfoData::Veth(vec![InfoVeth::Peer(peer)]))
+            .ifindex(index(number))
             .up()
             .build();
         match host.link().add(pair).execute().await.map_err(io_error) {
@@ -148,10 +148,14 @@ async fn uplink(host: &Handle, router: &Handle, namespace: &File) -> io::Result<
         up(router, index(number)).await?;
         let (own, theirs) = (address(number, 1), address(number, 2));
         for (handle, address) in [(host, own), (router, theirs)] {
-            let added = handle.address().add(index(number), IpAddr::V4(address), 30);
+            let added = handle
+                .address()
+                .add_ip(index(number), IpAddr::V4(address), 30);
             added.execute().await.map_err(io_error)?;
         }
-        let out = RouteMessageBuilder::<Ipv4Addr>::new().gateway(own).build();
+        let out = RouteMessageBuilder::<Ipv4Addr>::new_static()
+            .gateway(own)
+            .build();
         let added = router.route().add(out).execute().await;
         added
             .map_err(io_error)
