@@ -29,7 +29,7 @@ const DIGITS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 /// Encodes a secret in base32, the form that authenticator apps accept. Five bytes become eight
 /// characters.
 fn encode_secret(secret: &[u8]) -> String {
-    let letters = secret.chunks_exact(5).flat_map(|chunk| {
+    let letters = secret.as_chunks::<5>().0.iter().flat_map(|chunk| {
         let number = chunk
             .iter()
             .fold(0_u64, |all, byte| (all << 8) | u64::from(*byte));
@@ -213,9 +213,9 @@ async fn prefer(
     home.change(user, AliasClaimMode::Free, change).await
 }
 
-/// Rejects a request to use SMS or e-mail codes as the second factor.
-fn check_kinds(is_sms: Option<bool>, is_mail: Option<bool>) -> Result<(), Error> {
-    if [is_sms, is_mail].contains(&Some(true)) {
+/// Rejects a request to use SMS or e-mail as the second factor.
+fn check_kinds(are_enabled: [Option<bool>; 3]) -> Result<(), Error> {
+    if are_enabled.contains(&Some(true)) {
         Err(invalid(
             "Hearth supports only authenticator apps as a second factor.",
         ))
@@ -228,8 +228,13 @@ pub(crate) async fn set_user_mfa_preference(
     cx: &Context,
     input: SetUserMFAPreferenceRequest,
 ) -> Result<SetUserMFAPreferenceResponse, Error> {
-    let is_sms = input.sms_mfa_settings.and_then(|one| one.enabled);
-    check_kinds(is_sms, input.email_mfa_settings.and_then(|one| one.enabled))?;
+    check_kinds([
+        input.sms_mfa_settings.and_then(|one| one.enabled),
+        input.email_mfa_settings.and_then(|one| one.enabled),
+        input
+            .email_magic_link_mfa_settings
+            .and_then(|one| one.enabled),
+    ])?;
     let bearer = TokenBearer::for_self_service(cx, &input.access_token).await?;
     let settings = input.software_token_mfa_settings;
     prefer(&bearer.home, &bearer.user.name, settings).await?;
@@ -240,8 +245,13 @@ pub(crate) async fn admin_set_user_mfa_preference(
     cx: &Context,
     input: AdminSetUserMFAPreferenceRequest,
 ) -> Result<AdminSetUserMFAPreferenceResponse, Error> {
-    let is_sms = input.sms_mfa_settings.and_then(|one| one.enabled);
-    check_kinds(is_sms, input.email_mfa_settings.and_then(|one| one.enabled))?;
+    check_kinds([
+        input.sms_mfa_settings.and_then(|one| one.enabled),
+        input.email_mfa_settings.and_then(|one| one.enabled),
+        input
+            .email_magic_link_mfa_settings
+            .and_then(|one| one.enabled),
+    ])?;
     let home = PoolContext::from_account(cx, &input.user_pool_id).await?;
     let user = home.user(&input.username).await?;
     prefer(&home, &user.name, input.software_token_mfa_settings).await?;

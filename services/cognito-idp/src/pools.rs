@@ -46,9 +46,10 @@ const LASTING: [&str; 4] = [
 ];
 /// The settings that only `SetUserPoolMfaConfig` sets and `GetUserPoolMfaConfig` returns. They have
 /// no effect: users set up an authenticator app.
-const OTHER_FACTORS: [&str; 3] = [
+const OTHER_FACTORS: [&str; 4] = [
     "SmsMfaConfiguration",
     "EmailMfaConfiguration",
+    "EmailMagicLinkMfaConfiguration",
     "WebAuthnConfiguration",
 ];
 
@@ -400,7 +401,7 @@ pub(crate) async fn add_custom_attributes(
 /// factor.
 fn factors(settings: &JsonObject) -> GetUserPoolMfaConfigResponse {
     let setting = text(settings, "MfaConfiguration");
-    let [sms, email, passkeys] = OTHER_FACTORS;
+    let [sms, email, links, passkeys] = OTHER_FACTORS;
     let app = SoftwareTokenMfaConfigType {
         enabled: Some(true),
     };
@@ -410,6 +411,7 @@ fn factors(settings: &JsonObject) -> GetUserPoolMfaConfigResponse {
         mfa_configuration: Some(setting.to_owned()),
         sms_mfa_configuration: read_setting(settings, sms),
         email_mfa_configuration: read_setting(settings, email),
+        email_magic_link_mfa_configuration: read_setting(settings, links),
         web_authn_configuration: read_setting(settings, passkeys),
     }
 }
@@ -430,8 +432,9 @@ pub(crate) async fn set_user_pool_mfa_config(
     let setting = input.mfa_configuration.unwrap_or_else(|| "OFF".to_owned());
     let app = input.software_token_mfa_configuration;
     let has_app = app.is_some_and(|app| app.enabled == Some(true));
-    let has_other =
-        input.sms_mfa_configuration.is_some() || input.email_mfa_configuration.is_some();
+    let has_other = input.sms_mfa_configuration.is_some()
+        || input.email_mfa_configuration.is_some()
+        || input.email_magic_link_mfa_configuration.is_some();
     if setting != "OFF" && has_other && !has_app {
         return Err(invalid(
             "An authenticator app is the only second factor. Enable SoftwareTokenMfaConfiguration.",
@@ -440,6 +443,7 @@ pub(crate) async fn set_user_pool_mfa_config(
     let others = [
         json!(input.sms_mfa_configuration),
         json!(input.email_mfa_configuration),
+        json!(input.email_magic_link_mfa_configuration),
         json!(input.web_authn_configuration),
     ];
     let change = |found: &mut StoredDocument<Pool>| {
@@ -458,6 +462,7 @@ pub(crate) async fn set_user_pool_mfa_config(
         mfa_configuration: changed.mfa_configuration,
         sms_mfa_configuration: changed.sms_mfa_configuration,
         email_mfa_configuration: changed.email_mfa_configuration,
+        email_magic_link_mfa_configuration: changed.email_magic_link_mfa_configuration,
         web_authn_configuration: changed.web_authn_configuration,
     })
 }

@@ -471,14 +471,16 @@ fn only_the_configured_factors_are_reported() {
     let world = TestPool::new(json!({}), json!({}));
     let factors = || world.ok("GetUserPoolMfaConfig", json!({}));
     assert_eq!(factors(), json!({ "MfaConfiguration": "OFF" }));
-    let by_email = json!({ "MfaConfiguration": "ON", "EmailMfaConfiguration": { "Subject": "s" } });
-    let rejected = world.rejected("SetUserPoolMfaConfig", by_email.clone());
-    assert!(rejected.contains("authenticator app"), "{rejected}");
-    let app = json!({ "SoftwareTokenMfaConfiguration": { "Enabled": true } });
-    let both = merged(&by_email, app);
-    world.ok("SetUserPoolMfaConfig", both.clone());
-    world.ok("UpdateUserPool", json!({ "MfaConfiguration": "ON" }));
-    assert_eq!(factors(), both);
+    for factor in ["EmailMfaConfiguration", "EmailMagicLinkMfaConfiguration"] {
+        let by_email = json!({ "MfaConfiguration": "ON", factor: { "Subject": "s" } });
+        let rejected = world.rejected("SetUserPoolMfaConfig", by_email.clone());
+        assert!(rejected.contains("authenticator app"), "{rejected}");
+        let app = json!({ "SoftwareTokenMfaConfiguration": { "Enabled": true } });
+        let both = merged(&by_email, app);
+        world.ok("SetUserPoolMfaConfig", both.clone());
+        world.ok("UpdateUserPool", json!({ "MfaConfiguration": "ON" }));
+        assert_eq!(factors(), both);
+    }
 }
 
 #[test]

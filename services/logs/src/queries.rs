@@ -134,17 +134,31 @@ async fn groups(cx: &Context, input: &StartQueryRequest) -> Result<Vec<GroupName
     Ok(groups)
 }
 
+/// Rejects the options of a query that Hearth would otherwise ignore.
+fn check_options(input: &StartQueryRequest) -> Result<(), ApiError> {
+    let language = input.query_language.as_deref();
+    if language.is_some_and(|one| one != "CWLI") {
+        return Err(invalid("Hearth supports only the query language CWLI."));
+    }
+    let unsupported = [
+        (
+            "resultMode UNLIMITED",
+            input.result_mode.as_deref() == Some("UNLIMITED"),
+        ),
+        ("maxScanGigabytes", input.max_scan_gigabytes.is_some()),
+        ("outputConfiguration", input.output_configuration.is_some()),
+    ];
+    match unsupported.into_iter().find(|(_, is_set)| *is_set) {
+        Some((name, _)) => Err(invalid(format!("Hearth does not support {name}."))),
+        None => Ok(()),
+    }
+}
+
 pub(super) async fn start(
     cx: &Context,
     input: StartQueryRequest,
 ) -> Result<StartQueryResponse, ApiError> {
-    if input
-        .query_language
-        .as_deref()
-        .is_some_and(|one| one != "CWLI")
-    {
-        return Err(invalid("Hearth supports only the query language CWLI."));
-    }
+    check_options(&input)?;
     // Harmless: no event is older than 1970.
     let ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0);
     let (from_s, to_s) = (ms(input.start_time), ms(input.end_time));
@@ -259,8 +273,8 @@ pub(super) async fn results(
             result_count: Some(progress.results.len() as f64),
         }),
         status: Some(status.name()),
-        encryption_key: None,
         next_token: has_more.then(|| page::token(&next.to_string())),
+        ..Default::default()
     })
 }
 

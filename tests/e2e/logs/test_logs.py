@@ -345,7 +345,9 @@ def test_filters_and_queries_find_what_a_function_prints(cluster, client, logs, 
 
     now = int(time.time())
     text = "filter @type = 'REPORT' | stats count(*) as runs, max(@memorySize / 1000000) as memory"
-    query = logs.start_query(logGroupName=group, startTime=now - 600, endTime=now + 60, queryString=text)["queryId"]
+    request = {"logGroupName": group, "startTime": now - 600, "endTime": now + 60, "queryString": text}
+    assert "maxScanGigabytes" in refused(logs.start_query, **request, maxScanGigabytes=1).message
+    query = logs.start_query(**request)["queryId"]
     until(lambda: logs.get_query_results(queryId=query)["status"] == "Complete", "the end of the query")
     row = logs.get_query_results(queryId=query)["results"][0]
     assert {one["field"]: one["value"] for one in row} == {"runs": "1", "memory": "128"}
