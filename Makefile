@@ -30,7 +30,7 @@ help:
 	@echo "  make dist      build a release in dist/: executable, packages, runtimes, image, chart, offline bundle, SBOM (uses sudo)"
 	@echo "  make docs      build the documentation site with mdBook, and the API docs"
 	@echo "  make audit     licences, bans, sources and advisories of dependencies; the GitHub workflows"
-	@echo "  make setup     install the compiler, Debian packages and .venv"
+	@echo "  make setup     check Rust and Python, and install Debian packages and .venv"
 	@echo "  make runtimes  build Hearth and install what its tests need, so that you can run scripts/as-root .venv/bin/pytest FILE"
 	@echo
 	@echo "make sim NAME=... runs a whole cluster in a deterministic simulation."

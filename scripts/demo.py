@@ -175,7 +175,7 @@ def send_orders(cluster):
         try:
             invoke(client, "hello", {"name": f"customer {number}"})
             invoke(client, "checkout", {"order": number, **order})
-        except (BotoCoreError, ClientError):
+        except BotoCoreError, ClientError:
             # The user may delete or throttle the functions, or kill a gateway.
             continue
 

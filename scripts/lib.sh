@@ -7,6 +7,8 @@ JOBS=${JOBS:-$(nproc)}
 RUNTIMES=target/runtimes
 MATPLOTLIB=matplotlib==3.11.2
 VERSION=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+# Runs the Python of .python-version, which Debian 12 does not package.
+PYTHON=(scripts/tool "python$(<.python-version)")
 # Incremental compilation makes a first build slower, and doubles its size. Export 1 if you build again and again.
 export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 
@@ -31,8 +33,8 @@ unavailable() {
 has() { command -v "$1" >/dev/null; }
 is_debian() { grep -qsx 'ID=debian' /etc/os-release; }
 
-# Debian 12 has Node.js 18, which is too old for the console's build, CDK and the SDK for JavaScript.
-has_new_node() { has npm && printf '%s\n' v20.19 "$(node --version)" | sort -V -C; }
+# The console's build and the tests need a newer Node.js than Debian 12 has.
+has_new_node() { has npm && printf '%s\n' v26 "$(node --version)" | sort -V -C; }
 
 # Asks for sudo's password now, and keeps it valid until this script exits, so that scripts/as-root never asks after a long build.
 authorize_sudo() {

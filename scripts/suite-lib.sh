@@ -9,7 +9,7 @@
 TEST_JOBS=${TEST_JOBS:-$(awk -v jobs=$((JOBS + 1)) '/^MemTotal:/ { fit = $2 < 12e6 ? 3 : int($2 / 4e6); print (fit < jobs ? fit : jobs) }' /proc/meminfo)}
 
 # These exist only where the machine's own programs are missing or too old.
-PATH=$PWD/target/tools/node-22/bin:$PATH:$PWD/target/tools/go/bin
+PATH=$PWD/target/tools/node-26/bin:$PATH:$PWD/target/tools/go/bin
 
 skipped() { echo "$*" >>"$RESULTS/skipped"; }
 junit_option() { echo "--junitxml=$(mktemp -u "$RESULTS/pytest-XXXX.xml")"; }
@@ -19,7 +19,7 @@ pytest() { run_python -m pytest -q "$(junit_option)" "$@"; }
 # Without micromamba, Debian 12 can run neither CDK nor Terraform, and their tests are skipped.
 install_deployment_tools() {
   if has micromamba; then
-    has_new_node || run scripts/tool node-22 --install
+    has_new_node || run scripts/tool node-26 --install
     run scripts/tool terraform --install
     [ -n "${HEARTH_TERRAFORM_PROVIDER-}" ] || run scripts/tool terraform-provider-aws --install
   fi

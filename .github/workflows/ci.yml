@@ -20,7 +20,7 @@ jobs:
     # scripts/setup installs Debian's packages. Sandboxes need namespaces and cgroups, and their overlay mounts need a /tmp
     # that is not itself an overlay.
     container:
-      image: debian:12
+      image: rust:1.100-bookworm
       options: --privileged --cgroupns=host --init
       volumes: [/tmp]
     steps:

@@ -23,7 +23,7 @@ jobs:
           - {arch: arm64, runner: ubuntu-24.04-arm, suite: dist}
     # The same container as in ci.yml. Its glibc is the oldest that the executable is sure to run with.
     container:
-      image: debian:12
+      image: rust:1.100-bookworm
       options: --privileged --cgroupns=host --init
       volumes: [/tmp]
     steps:

@@ -16,7 +16,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      image: debian:12
+      image: rust:1.100-bookworm
       options: --privileged --cgroupns=host --init
       volumes: [/tmp]
     steps:
@@ -42,7 +42,7 @@ jobs:
       matrix:
         suite: [endurance, soak, kubernetes-drain, terraform, seaweedfs]
     container:
-      image: debian:12
+      image: rust:1.100-bookworm
       options: --privileged --cgroupns=host --init
       volumes: [/tmp]
     steps:
@@ -76,7 +76,7 @@ jobs:
           - fuzz
           - fuzz NAME=parsers SECONDS=120
     container:
-      image: debian:12
+      image: rust:1.100-bookworm
       options: --privileged --cgroupns=host --init
       volumes: [/tmp]
     steps:

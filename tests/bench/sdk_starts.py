@@ -24,6 +24,7 @@ import measure
 import servers
 from support.capacity_providers import shared
 from support.harness import ROLE, ROOT, active, until, zipped
+from support.sdks import install_packages
 
 BUILT = ROOT / "target" / "sdk-starts"
 JAVA = os.environ.get("JAVA_RUNTIME", "java25")
@@ -59,8 +60,7 @@ NUMBERS = itertools.count()
 
 
 def install_powertools(folder):
-    pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", "--no-warn-conflicts"]
-    subprocess.run([*pip, "--target", folder, "aws-lambda-powertools==3.42.1"], check=True)
+    install_packages(folder, "aws-lambda-powertools==3.42.3")
 
 
 def build_java_classes(folder):

@@ -37,7 +37,7 @@ def memory_mib(cluster):
     for pid in load.family([cluster.process.pid]):
         try:
             total += int(re.search(r"^Pss:\s+(\d+)", pathlib.Path(f"/proc/{pid}/smaps_rollup").read_text(), re.M)[1])
-        except (OSError, TypeError):
+        except OSError, TypeError:
             continue
     return total / 1024
 

@@ -37,7 +37,7 @@ class Answer:
     def _message(self):
         try:
             return (self.json().get("Message") or self.json().get("message") or "")[:70]
-        except (ValueError, AttributeError):
+        except ValueError, AttributeError:
             return ""
 
     def json(self):
@@ -89,7 +89,7 @@ def stale(connection):
     try:
         connection.sock.setblocking(False)
         return connection.sock.recv(1, socket.MSG_PEEK) == b""
-    except (BlockingIOError, InterruptedError):
+    except BlockingIOError, InterruptedError:
         return False
     except OSError:
         return True

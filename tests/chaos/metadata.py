@@ -63,7 +63,7 @@ def described(answer):
     """What a function says of itself; nobody wrote what is not a response of Lambda's, so its history cannot be."""
     try:
         return answer.json()["Description"]
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         return f"not a function: {answer.body[:200]!r}"
 
 

@@ -101,7 +101,7 @@ class Node:
                 self.signal(signal.SIGCONT)
                 self.signal(signal.SIGTERM)
                 self.process.wait(15)
-            except (subprocess.TimeoutExpired, ProcessLookupError):
+            except subprocess.TimeoutExpired, ProcessLookupError:
                 self.process.kill()
                 self.process.wait()
         self.log.close()

@@ -59,7 +59,7 @@ class Writers(Threads):
             key, began = f"{number}/{count}", time.monotonic()
             try:
                 s3.put_object(Bucket=BUCKET, Key=key, Body=content(key))
-            except (BotoCoreError, ClientError):
+            except BotoCoreError, ClientError:
                 continue
             with self.lock:
                 self.acknowledged[key] = began

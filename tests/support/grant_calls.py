@@ -69,7 +69,6 @@ def account(caller, root, it):
         "ListAccounts": lambda: caller.organizations.list_accounts(),
         "ListDashboards": lambda: caller.cloudwatch.list_dashboards(),
         "ListMetrics": lambda: caller.cloudwatch.list_metrics(),
-        "ListStreams": lambda: caller.dynamodbstreams.list_streams(),
         "PutEvents": lambda: event_bus(caller, root, types.SimpleNamespace(name="default"))["Put"](),
         "PutDashboard": lambda: caller.cloudwatch.put_dashboard(**board),
         "PutMetricData": lambda: caller.cloudwatch.put_metric_data(

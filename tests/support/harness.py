@@ -54,7 +54,7 @@ def until(condition, what, timeout=60.0, every=0.02):
             value = condition()
             if value:
                 return value
-        except (AssertionError, AttributeError, NameError, TypeError):
+        except AssertionError, AttributeError, NameError, TypeError:
             raise
         except Exception as error:
             last = error
@@ -267,7 +267,7 @@ class Cluster:
                 connection = http.client.HTTPConnection(node["admin_addr"], timeout=2)
                 connection.request("GET", "/metrics")
                 text = connection.getresponse().read().decode()
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 continue
             if any(line.startswith("hearth_raft_is_leader") and line.endswith(" 1") for line in text.splitlines()):
                 return node
@@ -355,7 +355,7 @@ def alive(pid):
     try:
         with open(f"/proc/{pid}/stat") as stat:
             return stat.read().rsplit(")", 1)[1].split()[0] not in ("Z", "X")
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
 
 

@@ -1,7 +1,6 @@
 """Debian's docker-registry on loopback, images built by umoci and pushed by skopeo: nothing of it is ours."""
 
 import base64
-import crypt
 import http.server
 import io
 import json
@@ -14,6 +13,8 @@ import time
 import urllib.parse
 import urllib.request
 import uuid
+
+import bcrypt
 
 from support.harness import until
 
@@ -150,7 +151,7 @@ class Authority:
 def htpasswd(directory, name, password):
     """The `auth` of a registry that wants this name and password."""
     file = pathlib.Path(directory) / "htpasswd"
-    file.write_text(f"{name}:{crypt.crypt(password, crypt.mksalt(crypt.METHOD_BLOWFISH, rounds=16))}\n")
+    file.write_text(f"{name}:{bcrypt.hashpw(password.encode(), bcrypt.gensalt(rounds=4)).decode()}\n")
     return f"{{htpasswd: {{realm: here, path: {file}}}}}"
 
 

@@ -3,13 +3,14 @@
 import os
 import shutil
 import subprocess
+import sys
 
 import pytest
 
 from support.harness import ROOT
 
 SOURCES, OUT = ROOT / "tests" / "sdk", ROOT / "target" / "sdk"
-NODE = 20  # what the SDK for JavaScript asks for
+NODE = 26
 PROGRAM_SECONDS, BUILD_SECONDS = 600, 3000
 APP = """
 marks = []
@@ -61,6 +62,12 @@ def run(command, seconds, **members):
     if done.returncode:
         pytest.fail(f"{' '.join(map(str, command))} ended with {done.returncode}:\n{done.stdout}", pytrace=False)
     return done.stdout
+
+
+def install_packages(folder, *arguments):
+    """Installs Python packages into the code of a function, with the wheels for the runtime python3.11."""
+    pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", "--target", folder]
+    run([*pip, "--python-version=3.11", "--only-binary=:all:", *arguments], BUILD_SECONDS)
 
 
 def client_env(cluster):

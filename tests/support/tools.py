@@ -58,6 +58,7 @@ def venv(package):
     stamp = out / ".installed"
     if not stamp.exists() or stamp.read_text() != package:
         shutil.rmtree(out, ignore_errors=True)
+        # These tools package functions with the Python that runs them, and Debian's is that of the runtime python3.11.
         run(["/usr/bin/python3", "-m", "venv", "--without-pip", out], BUILD_SECONDS)
         # uv resolves the packages of SAM CLI many times faster than pip. `sam build` runs pip.
         install = [sys.executable, "-m", "uv", "pip", "install", "--quiet", "--system-certs", "--python", out]

@@ -9,13 +9,13 @@ inputs:
 runs:
   using: composite
   steps:
-    # The scripts run git, and the checkout belongs to a user outside the container.
-    - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" && scripts/setup --packages
-      shell: bash
-    # Some tools and runtimes come from conda-forge, for which Debian 12 has no client.
+    # Python, Node.js, and some tools and runtimes come from conda-forge, for which Debian 12 has no client.
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none
+    # The scripts run git, and the checkout belongs to a user outside the container.
+    - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" && scripts/setup --packages
+      shell: bash
     - uses: Swatinem/rust-cache@v2
       if: inputs.cargo-cache != ''
       with:

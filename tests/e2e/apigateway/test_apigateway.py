@@ -239,7 +239,11 @@ def test_a_response_is_streamed_to_the_owner_of_a_token(cluster, client, apis):
 
         def token(**claims):
             claims = {"iss": issuer.url, "exp": int(time.time()) + 60, "scope": "a read", **claims}
-            return {"Authorization": jwt.encode(claims, key, algorithm="RS256", headers={"kid": "k1"})}
+            return {
+                "Authorization": jwt.encode(
+                    claims, jwt.Key.load(key, "RS256"), algorithm="RS256", headers={"kid": "k1"}
+                )
+            }
 
         for headers, text in (
             ({}, "Unauthorized"),

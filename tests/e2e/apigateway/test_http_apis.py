@@ -116,7 +116,7 @@ def test_a_document_of_sam_is_deployed(cluster, apis, functions):
 
         def token(**claims):
             claims = {"iss": issuer.url, "aud": "me", "exp": int(time.time()) + 60, "scope": "read", **claims}
-            signed = jwt.encode(claims, key, algorithm="RS256", headers={"kid": "k1"})
+            signed = jwt.encode(claims, jwt.Key.load(key, "RS256"), algorithm="RS256", headers={"kid": "k1"})
             return ask(url, "/token", headers={"authorization": f"Bearer {signed}"})
 
         assert token().json()["requestContext"]["authorizer"]["jwt"]["claims"]["aud"] == "me"

@@ -62,7 +62,7 @@ def test_the_commands_of_the_start_pages_work(reader):
 @pytest.mark.slow
 def test_the_guide_to_functions_works(prepared_reader, tmp_path):
     # The reader has no network.
-    run([sys.executable, "-m", "pip", "download", "--dest", tmp_path / "wheels", "humanize==4.12.3"], BUILD_SECONDS)
+    run([sys.executable, "-m", "pip", "download", "--dest", tmp_path / "wheels", "humanize==4.17.0"], BUILD_SECONDS)
     prepared_reader.env.update(PIP_NO_INDEX="1", PIP_FIND_LINKS=str(tmp_path / "wheels"))
     prepared_reader.install("pip", ROOT / ".venv/bin/pip")
     prepared_reader.follow(START / "functions.md")

@@ -97,7 +97,7 @@ def test_a_line_on_disk_has_its_usage_when_a_worker_dies_under_load(cluster, nam
         while not load.stopping.is_set():
             try:
                 invoke(client, name, {"ms": 1})
-            except (botocore.exceptions.ClientError, botocore.exceptions.HTTPClientError):
+            except botocore.exceptions.ClientError, botocore.exceptions.HTTPClientError:
                 pass  # the worker was killed
 
     load.threads = [threading.Thread(target=run) for _ in range(4)]

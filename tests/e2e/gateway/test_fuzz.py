@@ -396,7 +396,7 @@ class Sender:
                 self.connection.request(method, target, body, dict(signed.headers.items()))
                 response = self.connection.getresponse()
                 return response.status, response.headers, response.read()
-            except (http.client.RemoteDisconnected, ConnectionResetError, BrokenPipeError):
+            except http.client.RemoteDisconnected, ConnectionResetError, BrokenPipeError:
                 # The gateway closed the connection after the response before; a new one is needed.
                 self.connection.close()
         raise AssertionError(f"no answer: {method} {target[:300]} {body[:300]!r}")

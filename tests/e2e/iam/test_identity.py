@@ -95,7 +95,9 @@ def test_forged_and_expired_tokens_are_rejected(cluster, shown):
     issuer, token = cluster.info["endpoint"], shown["token"]
     header, claims = jwt.get_unverified_header(token), read(token, issuer)
     own = ec.generate_private_key(ec.SECP256R1())
-    forged = jwt.encode({**claims, "role": "admin"}, own, algorithm="ES256", headers={"kid": header["kid"]})
+    forged = jwt.encode(
+        {**claims, "role": "admin"}, jwt.Key.load(own, "ES256"), algorithm="ES256", headers={"kid": header["kid"]}
+    )
     with pytest.raises(jwt.InvalidSignatureError):
         read(forged, issuer)
     first, _, last = token.split(".")

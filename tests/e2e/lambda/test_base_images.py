@@ -5,9 +5,10 @@ import json
 
 import pytest
 
-from support.harness import ROOT, RUNTIMES, Cluster, create, invoke_ok, run_hearth, until
+from support.harness import RUNTIMES, Cluster, create, invoke_ok, run_hearth, until
 from support.images import ENTRY, NAME, PASSWORD
 from support.registry import INDEX, MANIFEST, Builder, Registry, htpasswd, layer, run
+from support.sdks import install_packages
 
 RUNTIME = "ruby3.2"
 ENV = [
@@ -62,15 +63,7 @@ class Base:
             system,
             ".",
         )
-        run(
-            ROOT / ".venv/bin/pip",
-            "install",
-            "-q",
-            "--disable-pip-version-check",
-            "--target",
-            client / "var/runtime",
-            "awslambdaric==4.2.2",
-        )
+        install_packages(client / "var/runtime", "awslambdaric==4.2.3")
         run("tar", "-C", client, "-cf", directory / "client.tar", ".")
         files = {
             "lambda-entrypoint.sh": ENTRY,

@@ -188,7 +188,7 @@ def workers_of(cluster, function, but=()):
         try:
             while pid > 1 and pid not in ids:
                 pid = parent(pid)
-        except (FileNotFoundError, ProcessLookupError):  # it ended meanwhile
+        except FileNotFoundError, ProcessLookupError:  # it ended meanwhile
             continue
         found.add(ids.get(pid))
     return found

@@ -192,7 +192,7 @@ def test_an_execution_outlives_a_gateway_and_a_worker(cluster, function):
             client.send_durable_execution_callback_success(CallbackId=one, Result=b"yes")
         except client.exceptions.CallbackTimeoutException:
             pass  # A response was lost on its way back.
-        except (botocore.exceptions.ClientError, botocore.exceptions.HTTPClientError):
+        except botocore.exceptions.ClientError, botocore.exceptions.HTTPClientError:
             return False
         return True
 

@@ -28,6 +28,7 @@ from support.harness import (
 from support.iam import TRUST
 from support.images import ENTRY, NAME, PASSWORD
 from support.registry import INDEX, MANIFEST, Authority, Builder, Registry, TokenServer, htpasswd, layer, run
+from support.sdks import install_packages
 from support.snapstart import RESEEDS, SNAP_START, cold_start, settled
 from support.urls import ask
 
@@ -91,15 +92,7 @@ class Place:
         unused = ["./var/runtime", "./var/hearth/serverless", "./usr/lib/file", "libicu*", "gconv"]
         run("tar", "-C", root, *(f"--exclude={name}" for name in unused), "-cf", self.dir / "base.tar", ".")
         site = self.dir / "client/usr/local/lib/python3.11/dist-packages"
-        run(
-            ROOT / ".venv/bin/pip",
-            "install",
-            "-q",
-            "--disable-pip-version-check",
-            "--target",
-            site,
-            "awslambdaric==4.2.2",
-        )
+        install_packages(site, "awslambdaric==4.2.3")
         run("tar", "-C", self.dir / "client", "-cf", self.dir / "client.tar", ".")
         python = layer({"usr/bin/python3": ("link", "python3.11")})
         self.builder.build(

@@ -88,7 +88,7 @@ def make_bucket():
     def made():
         try:
             return s3.create_bucket(Bucket="state")
-        except (s3.exceptions.BucketAlreadyOwnedByYou, s3.exceptions.BucketAlreadyExists):
+        except s3.exceptions.BucketAlreadyOwnedByYou, s3.exceptions.BucketAlreadyExists:
             return True  # by a try whose response was lost
 
     until(made, "the bucket")

@@ -326,7 +326,7 @@ def family(pid):
     for file in glob.glob("/proc/[0-9]*/stat"):
         try:
             parent = pathlib.Path(file).read_text().rsplit(")", 1)[1].split()[1]
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue
         children[int(parent)].append(int(file.split("/")[2]))
     found = [pid]
@@ -343,7 +343,7 @@ def shims(cluster):
         try:
             if b"__oci-shim" in pathlib.Path(f"/proc/{pid}/cmdline").read_bytes():
                 found.append(pid)
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             pass
     return found
 

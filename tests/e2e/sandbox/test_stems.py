@@ -76,7 +76,7 @@ def descendants(pid):
         if name.isdigit():
             try:
                 parents[int(name)] = int(open(f"/proc/{name}/stat").read().rsplit(")", 1)[1].split()[1])
-            except (FileNotFoundError, ProcessLookupError):
+            except FileNotFoundError, ProcessLookupError:
                 pass
     wanted = {pid}
     while True:
@@ -95,7 +95,7 @@ def waiting(cluster, program):
         try:
             words = open(f"/proc/{pid}/cmdline").read().split("\0")
             reads = open(f"/proc/{pid}/syscall").read().startswith("0 0x3 ")
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue
         if reads and words[-2:-1] == [program]:
             found.append(pid)

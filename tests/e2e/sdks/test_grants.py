@@ -109,8 +109,7 @@ SUBJECTS = {
         {
             "Metric.grantPutMetricData CloudWatchPutMetricPolicy": "PutMetricData*",
             "AuthorizationToken.grantRead": "Login*",
-            "EventBus.grantPutEvents EventBus.grantAllPutEvents": "PutEvents*",
-            "Table.grantListStreams": "ListStreams*",
+            "EventBus.grantAllPutEvents": "PutEvents*",
             "CloudFormationDescribeStacksPolicy": "DescribeStack*",
             "CloudWatchDashboardPolicy": "GetDashboard* ListDashboards* PutDashboard* ListMetrics*",
             "CloudWatchDescribeAlarmHistoryPolicy": "DescribeAlarmHistory*",

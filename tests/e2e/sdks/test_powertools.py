@@ -9,9 +9,9 @@ import time
 import pytest
 
 from support.harness import create, invoke_ok, until
-from support.sdks import BUILD_SECONDS, PROGRAM_SECONDS, SOURCES, needed, run
+from support.sdks import BUILD_SECONDS, PROGRAM_SECONDS, SOURCES, install_packages, needed, run
 
-POWERTOOLS = "aws-lambda-powertools==3.42.1"
+POWERTOOLS = "aws-lambda-powertools==3.42.3"
 PYTHON = """
 from aws_lambda_powertools import Logger, Metrics
 logger, metrics = Logger(), Metrics()
@@ -39,7 +39,7 @@ PRICES = (3, 4, 50)
 
 
 def python(folder):
-    run([sys.executable, "-m", "pip", "install", "-q", "--no-compile", "--target", folder, POWERTOOLS], BUILD_SECONDS)
+    install_packages(folder, POWERTOOLS)
     (folder / "app.py").write_text(PYTHON)
     return "python3.11"
 

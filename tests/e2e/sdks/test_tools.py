@@ -9,7 +9,7 @@ from support.harness import create, invoke, until
 from support.sdks import PACKAGES
 from support.tools import SAM, Project, left, node_modules, venv
 
-CHALICE, ZAPPA = "chalice==1.34.0", "zappa==0.63.0"
+CHALICE, ZAPPA = "chalice==1.34.0", "zappa==0.63.1"
 
 CDK = """
 const cdk = require("aws-cdk-lib");

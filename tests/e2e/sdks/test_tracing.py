@@ -1,16 +1,15 @@
 """The Powertools tracer, the X-Ray SDKs and OpenTelemetry's exporters, unmodified and with their default endpoints."""
 
 import shutil
-import sys
 
 from support.harness import create
 from support.principals import allow, create_role
-from support.sdks import BUILD_SECONDS, SOURCES, needed, run
+from support.sdks import BUILD_SECONDS, SOURCES, install_packages, needed, run
 from support.traces import ACTIVE, documents, invoke_traced
 
 FUNCTION = "AWS::Lambda::Function"
 PACKAGES = (
-    "aws-lambda-powertools==3.42.1",
+    "aws-lambda-powertools==3.42.3",
     "opentelemetry-exporter-otlp==1.46.2",
     "opentelemetry-propagator-aws-xray==1.0.2",
     "wrapt==2.5.2",
@@ -51,10 +50,10 @@ const { ListQueuesCommand, SQSClient } = require("@aws-sdk/client-sqs");
 const { ROOT_CONTEXT, defaultTextMapGetter } = require("@opentelemetry/api");
 const { OTLPTraceExporter } = require("@opentelemetry/exporter-trace-otlp-http");
 const { AWSXRayPropagator } = require("@opentelemetry/propagator-aws-xray");
-const { BasicTracerProvider, BatchSpanProcessor } = require("@opentelemetry/sdk-trace-base");
+const { TracerProvider, BatchSpanProcessor } = require("@opentelemetry/sdk-trace");
 const xray = require("aws-xray-sdk-core");
 const tracer = new Tracer({ serviceName: "shop", captureHTTPsRequests: false });
-const provider = new BasicTracerProvider({ spanProcessors: [new BatchSpanProcessor(new OTLPTraceExporter())] });
+const provider = new TracerProvider({ spanProcessors: [new BatchSpanProcessor({ exporter: new OTLPTraceExporter() })] });
 
 const method = {
   async value() {
@@ -92,9 +91,8 @@ def trace(cluster, name, folder, runtime, paths, exporters):
 
 
 def test_python(cluster, name, tmp_path):
-    install = [sys.executable, "-m", "pip", "install", "-q", "--no-compile", "--target", tmp_path]
-    run([*install, *PACKAGES], BUILD_SECONDS)
-    run([*install, "--no-deps", *WITHOUT_DEPENDENCIES], BUILD_SECONDS)
+    install_packages(tmp_path, *PACKAGES)
+    install_packages(tmp_path, "--no-deps", *WITHOUT_DEPENDENCIES)
     (tmp_path / "app.py").write_text(PYTHON)
     paths, exporters = ("## handler", "## app.pay", "sqs"), ("http", "grpc", "gzip", "udp")
     assert trace(cluster, name, tmp_path, "python3.11", paths, exporters) == ["SUCCESS"] * 4

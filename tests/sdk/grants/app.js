@@ -69,7 +69,7 @@ const SIGNING = { keySpec: kms.KeySpec.ECC_NIST_P256, keyUsage: kms.KeyUsage.SIG
 const HMAC = { keySpec: kms.KeySpec.HMAC_256, keyUsage: kms.KeyUsage.GENERATE_VERIFY_MAC };
 
 const SUBJECTS = {
-  Account: () => ({ it: { Metric: aws.cloudwatch.Metric, AuthorizationToken: aws.ecr.AuthorizationToken, EventBus: aws.events.EventBus, Table: dynamodb.Table } }),
+  Account: () => ({ it: { Metric: aws.cloudwatch.Metric, AuthorizationToken: aws.ecr.AuthorizationToken, EventBus: aws.events.EventBus } }),
   Activity: (it = add(stepfunctions.Activity)) => ({
     ...machine(add(cdk.aws_stepfunctions_tasks.StepFunctionsInvokeActivity, { activity: it })),
     it,
