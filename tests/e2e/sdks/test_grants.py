@@ -282,7 +282,9 @@ SUBJECTS = {
 NOT_SWEPT = {
     "Its caller chooses the actions": "*.grant *.actions *.actionsOn* *.grantOnKey *.grantStream",
     "It is private, or only repeats another": "kms.KeyGrants.*rantee* *.grantActions *.arnFor* *.executionArn"
-    " *.grantServiceKeyUsage iam.LazyRole*.* *.grantInvokeCompositePrincipal",
+    " *.grantServiceKeyUsage iam.LazyRole*.* *.grantInvokeCompositePrincipal"
+    " *.grantLogGroupAccess *.grantDurableExecutionKeyAccess",
+    "Hearth has no spaces of CloudWatch": "cloudwatch.Space*",
     "Hearth has no machine images": "AMIDescribePolicy EC2CopyImagePolicy",
     "Hearth has no VPC endpoints": "*.grantInvokeFromVpcEndpointsOnly",
     "Hearth has no public gallery": "ecr.PublicGallery*",
