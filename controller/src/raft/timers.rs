@@ -1,8 +1,8 @@
 //! The Raft timers of a node: a leader's heartbeat timer, and a follower's election timeout.
 //!
-//! A controller is a node of several Raft groups, whose heartbeats are most of its CPU time when it
-//! is idle. So a leader does not use openraft's heartbeat timer. Its own timer slows down in an idle
-//! group, and fires together with those of the other groups.
+//! A leader does not use openraft's heartbeat timer, to save CPU time while it is idle. Its own
+//! timer slows down in an idle group. It also fires together with the timers of the controller's
+//! other Raft groups.
 
 use std::sync::Arc;
 
