@@ -105,7 +105,7 @@ pub enum MembershipError {
         /// The id of the node that does not respond.
         node: u64,
     },
-    /// An earlier change is not finished yet. Nothing happened.
+    /// An earlier change of the members or of the leader is not finished yet. A retry can succeed.
     #[error("another change of the members is under way")]
     Busy,
     /// Consensus rejected the change, for this reason.

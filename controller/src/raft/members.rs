@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use hearth_proto::internal::v1 as pb;
-use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, InitializeError, RaftError};
 use openraft::metrics::WaitError;
+use openraft::{ChangeMembers, RaftMetrics};
 
 use super::codec;
 use super::consensus::ConsensusInner;
@@ -272,8 +272,19 @@ impl<M: Machine> ConsensusInner<M> {
         change: impl Future<Output = Result<(), MembershipError>>,
     ) -> Result<(), MembershipError> {
         let _one = self.changing.lock().await;
+        self.run_when_ready(change).await
+    }
+
+    /// Runs a membership change as soon as openraft accepts one. The caller holds the lock.
+    async fn run_when_ready(
+        &self,
+        change: impl Future<Output = Result<(), MembershipError>>,
+    ) -> Result<(), MembershipError> {
         let change = async {
-            self.wait_for_committed_membership().await?;
+            let wait = self.raft.wait(None);
+            let ready = wait.metrics(is_ready_for_change, "ready for a membership change");
+            let stopped = |error: WaitError| MembershipError::Stopped(error.to_string());
+            ready.await.map_err(stopped)?;
             change.await
         };
         match tokio::time::timeout(CHANGE_TIMEOUT, change).await {
@@ -284,34 +295,8 @@ impl<M: Machine> ConsensusInner<M> {
         }
     }
 
-    /// Waits while this node leads with a membership that it has not committed, as a new leader does
-    /// for a moment. openraft would reject a change until then.
-    async fn wait_for_committed_membership(&self) -> Result<(), MembershipError> {
-        let wait = self.raft.wait(None);
-        let committed = wait.metrics(
-            |metrics| {
-                !metrics.state.is_leader()
-                    || metrics.last_applied >= *metrics.membership_config.log_id()
-            },
-            "a committed membership",
-        );
-        let stopped = |error: WaitError| MembershipError::Stopped(error.to_string());
-        committed.await.map(drop).map_err(stopped)
-    }
-
     fn membership_error(&self, error: WriteError) -> MembershipError {
-        match error {
-            RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => {
-                MembershipError::NotLeader {
-                    leader: self.signals.leadership.borrow().leader.clone(),
-                }
-            }
-            RaftError::APIError(ClientWriteError::ChangeMembershipError(
-                ChangeMembershipError::InProgress(_),
-            )) => MembershipError::Busy,
-            RaftError::APIError(error) => MembershipError::Rejected(error.to_string()),
-            RaftError::Fatal(error) => MembershipError::Stopped(error.to_string()),
-        }
+        classify_error(error, self.signals.leadership.borrow().leader.clone())
     }
 
     /// Reads the membership from this node's log, before the node serves any request. Returns the
@@ -381,19 +366,20 @@ impl<M: Machine> ConsensusInner<M> {
         let inner = Arc::clone(self);
         self.tasks.spawn(async move {
             let _one = one;
-            let metrics = inner.raft.metrics().borrow_watched().clone();
-            let configs = metrics.membership_config.membership().get_joint_config();
-            let [_, target] = configs.as_slice() else {
-                return;
+            let finish = async {
+                let metrics = inner.raft.metrics().borrow_watched().clone();
+                let configs = metrics.membership_config.membership().get_joint_config();
+                let [_, target] = configs.as_slice() else {
+                    return Ok(());
+                };
+                let change = ChangeMembers::ReplaceAllVoters(target.clone());
+                let changed = inner.raft.change_membership(change, false).await;
+                changed.map_err(|error| inner.membership_error(error))?;
+                tracing::info!("finished the membership change of a former leader");
+                Ok(())
             };
-            let change = ChangeMembers::ReplaceAllVoters(target.clone());
-            let change = inner.raft.change_membership(change, false);
-            match tokio::time::timeout(CHANGE_TIMEOUT, change).await {
-                Ok(Ok(_)) => tracing::info!("finished the membership change of a former leader"),
-                Ok(Err(error)) => {
-                    tracing::warn!(%error, "the membership change is not finished yet")
-                }
-                Err(_) => tracing::warn!("the membership change is not finished yet"),
+            if let Err(error) = inner.run_when_ready(finish).await {
+                tracing::warn!(%error, "the membership change is not finished yet");
             }
         });
     }
@@ -445,6 +431,46 @@ impl<M: Machine> ConsensusInner<M> {
             )),
             disk: self.peers.disk.clone(),
         }
+    }
+}
+
+/// Whether a membership change need not wait. openraft rejects it while the leader has not committed
+/// the last membership and an entry of its own term, which takes a new leader a moment. Any other
+/// node can reject the change at once.
+fn is_ready_for_change(metrics: &RaftMetrics<TypeConfig>) -> bool {
+    let applied = metrics.last_applied;
+    let has_own_entry = applied.is_some_and(|last| last.leader_id == metrics.vote.leader_id);
+    !metrics.state.is_leader() || (has_own_entry && applied >= *metrics.membership_config.log_id())
+}
+
+/// Separates the errors that a retry can overcome from the final ones. The matches have no wildcard,
+/// so that a new error of openraft does not compile until it is classified here.
+#[deny(clippy::wildcard_enum_match_arm)]
+fn classify_error(error: WriteError, leader: Option<(u64, String)>) -> MembershipError {
+    use ChangeMembershipError as Change;
+    let error = match error {
+        RaftError::APIError(error) => error,
+        RaftError::Fatal(error) => return MembershipError::Stopped(error.to_string()),
+    };
+    match &error {
+        // A discarded change may still commit, and repeating it at the new leader is harmless.
+        ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_) => {
+            MembershipError::NotLeader { leader }
+        }
+        // openraft sets a precondition between the two steps of a change of voters.
+        ClientWriteError::PreconditionFailed(_)
+        | ClientWriteError::ChangeMembershipError(
+            Change::InProgress(_) | Change::UncommittedLeaderLog(_),
+        ) => MembershipError::Busy,
+        ClientWriteError::ChangeMembershipError(
+            Change::EmptyMembership(_)
+            | Change::LearnerNotFound(_)
+            | Change::UnsupportedMembershipTransition(_)
+            | Change::NodeMetadataChanged(_)
+            | Change::UnprovenReadWriteIntersection(_)
+            | Change::WriteVoterWithoutReceiveLogs(_)
+            | Change::UserDefined(_),
+        ) => MembershipError::Rejected(error.to_string()),
     }
 }
 

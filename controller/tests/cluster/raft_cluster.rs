@@ -282,6 +282,35 @@ async fn leadership_is_handed_over_on_request() {
     cluster.shutdown().await;
 }
 
+/// Removing the leader transfers its leadership, and the new leader gets the request at once,
+/// before it has committed an entry of its own term.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_accepts_a_membership_change_at_once() {
+    let cluster = Cluster::start(3).await;
+    let mut changes = 0;
+    let change_after_each_transfer = async {
+        while changes < 10 {
+            let (leader, node) = cluster.leader().await;
+            let successor = cluster.node(leader % 3 + 1);
+            let mut leadership = successor.watch_leadership();
+            // A transfer can fail on a busy host, and is then repeated.
+            drop(node.transfer_leader(successor.node_id()).await);
+            let led = leadership.wait_for(|now| now.is_leader);
+            if tokio::time::timeout(TIMEOUT / 10, led).await.is_err() {
+                continue;
+            }
+            match successor.change_membership([1, 2, 3].into()).await {
+                Ok(()) => changes += 1,
+                Err(MembershipError::NotLeader { .. }) => {}
+                Err(error) => panic!("change {changes}: {error}"),
+            }
+        }
+    };
+    let changed = tokio::time::timeout(TIMEOUT, change_after_each_transfer);
+    changed.await.unwrap();
+    cluster.shutdown().await;
+}
+
 /// A leader that stops gracefully transfers its leadership, so that a rolling restart does not
 /// cause an election each time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
