@@ -16,6 +16,7 @@ use super::codec;
 use super::consensus::ConsensusInner;
 use super::error::MembershipError;
 use super::machine::Machine;
+use super::member_status::Progress;
 use super::peers::{Lane, disk_lost, request};
 use super::types::{Member, StoredMembership, TypeConfig};
 use super::watcher::disks;
@@ -385,7 +386,8 @@ impl<M: Machine> ConsensusInner<M> {
     }
 
     /// Transfers leadership to the voter with the longest log before a graceful shutdown, because a
-    /// transfer takes milliseconds and an election takes a second. A failure is ignored.
+    /// transfer takes milliseconds and an election takes a second. A failure is ignored. If no voter
+    /// responds and has the log, this node keeps leading, because a transfer would only pause the group.
     pub(super) async fn hand_over(&self) {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let voters: BTreeSet<u64> = metrics.membership_config.membership().voter_ids().collect();
@@ -394,6 +396,7 @@ impl<M: Machine> ConsensusInner<M> {
             .iter()
             .flatten()
             .filter(|(id, _)| **id != self.peers.node_id && voters.contains(id))
+            .filter(|(id, _)| self.progress(**id) == Progress::CaughtUp)
             .max_by_key(|(_, matched)| **matched)
             .map(|(id, _)| *id);
         let Some(heir) = heir.filter(|_| self.signals.leadership.borrow().is_leader) else {

@@ -41,7 +41,8 @@ fn allow_elections<M: Machine>(inner: &ConsensusInner<M>, may_elect: bool) {
 /// has to wait for a disk flush, and a follower that has not heard from the new leader might start
 /// an election in that time. A leader without followers sleeps.
 async fn lead<M: Machine>(inner: &ConsensusInner<M>, clock: &SharedClock) {
-    allow_elections(inner, false);
+    // A leader campaigns only if its leadership transfer has timed out. It serves nothing until then.
+    inner.raft.runtime_config().elect(true);
     let lease_ms = u64::try_from(inner.limits.lease.as_millis()).unwrap_or(u64::MAX);
     let (mut applied, mut members) = (inner.cell.applied(), inner.signals.members.clone());
     let mut quiet_ms = 0;

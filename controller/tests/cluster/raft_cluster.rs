@@ -282,6 +282,17 @@ async fn leadership_is_handed_over_on_request() {
     cluster.shutdown().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_resume_after_a_transfer_to_a_lost_voter() {
+    let mut cluster = Cluster::start(3).await;
+    let (leader, node) = cluster.leader().await;
+    let lost = leader % 3 + 1;
+    cluster.kill(lost).await;
+    node.transfer_leader(lost).await.unwrap();
+    propose_until_applied(&node, "after").await;
+    cluster.shutdown().await;
+}
+
 /// Removing the leader transfers its leadership, and the new leader gets the request at once,
 /// before it has committed an entry of its own term.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
