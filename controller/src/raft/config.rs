@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearth_core::planted::{self, PlantedBug};
 use openraft::{Config, SnapshotPolicy};
 
 use super::options::Options;
@@ -44,11 +43,9 @@ pub(super) fn raft_config(
         // Enable pre-vote, so that a node which returns from a partition with a higher term does
         // not depose a healthy leader.
         enable_pre_vote: Some(true),
-        // Leader restore must stay off (except as a planted bug). With it, openraft's default, a
-        // leader that was killed and restarted resumes leading in its old term. Because entries are
-        // replicated while they are still being flushed, its log may then lack entries that the
-        // followers committed, and it would overwrite them.
-        enable_leader_restore: Some(planted::is_planted(PlantedBug::LeaderRestoreOn)),
+        // With leader restore, a former leader would campaign as soon as it starts. That skips both
+        // the pre-vote and the wait after a restart, so it would depose its healthy successor.
+        enable_leader_restore: Some(false),
         // Do not allow a follower's log to shrink: that means that it lost its disk, and it must
         // rejoin under a new id.
         allow_log_reversion: Some(false),
@@ -85,8 +82,8 @@ mod tests {
 
     use super::*;
 
-    /// With pre-vote off the cluster can lose liveness, and with leader restore on it can lose
-    /// data. No other test would notice either mistake at once.
+    /// With pre-vote off or leader restore on, a node that returns deposes a healthy leader. No other
+    /// test would notice either mistake at once.
     #[test]
     fn pre_vote_is_on_and_leader_restore_is_off() {
         let options = Options::new(1, "test", "/nowhere", BTreeMap::new());

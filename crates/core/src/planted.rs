@@ -27,8 +27,6 @@ pub enum PlantedBug {
     AcknowledgedBeforeFsync,
     /// A Raft vote is granted but not written to disk.
     VoteNotPersisted,
-    /// A leader that restarts continues with its old vote (openraft's default).
-    LeaderRestoreOn,
     /// A controller renews a worker's lease without confirming with a quorum that it is still the
     /// Raft leader.
     RenewalUnconfirmed,
@@ -55,7 +53,7 @@ pub enum PlantedBug {
 
 impl PlantedBug {
     /// All planted bugs, in the order of the table in `tests/sim/README.md`.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 20] = [
         Self::StaleGrantAccepted,
         Self::ShrinkBaseIgnored,
         Self::ShrinkBelowInFlight,
@@ -66,7 +64,6 @@ impl PlantedBug {
         Self::SessionIgnored,
         Self::AcknowledgedBeforeFsync,
         Self::VoteNotPersisted,
-        Self::LeaderRestoreOn,
         Self::RenewalUnconfirmed,
         Self::SandboxAcrossAccounts,
         Self::ReadsUnconfirmed,
