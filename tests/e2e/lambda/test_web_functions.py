@@ -396,17 +396,18 @@ def test_a_sam_template_deploys_updates_and_deletes_a_site(site, stacks, web):
         capabilities = ["CAPABILITY_AUTO_EXPAND", "CAPABILITY_IAM"]
         return {"StackName": site.name, "TemplateBody": json.dumps(body), "Capabilities": capabilities}
 
-    for call, request, status, tag in [
-        (stacks.create_stack, template("a", ThrottleConfig={"RateLimit": 100}), "CREATE_COMPLETE", "a"),
-        (stacks.update_stack, template("b"), "UPDATE_COMPLETE", "b"),
-        (stacks.update_stack, template("c", EntryPoint="missing.js"), "UPDATE_ROLLBACK_COMPLETE", "b"),
+    # SAM sets `UpdateReplacePolicy: Retain`, so neither an update nor its rollback deletes a revision.
+    for call, request, status, tag, revisions in [
+        (stacks.create_stack, template("a", ThrottleConfig={"RateLimit": 100}), "CREATE_COMPLETE", "a", 1),
+        (stacks.update_stack, template("b"), "UPDATE_COMPLETE", "b", 2),
+        (stacks.update_stack, template("c", EntryPoint="missing.js"), "UPDATE_ROLLBACK_COMPLETE", "b", 3),
     ]:
         call(**request)
         ended(stacks, site.name, status)
         site.url = stacks.describe_stacks(StackName=site.name)["Stacks"][0]["Outputs"][0]["OutputValue"]
         assert site.tag() == tag == web.list_tags(resource=site.arn)["tags"]["tag"]
         assert json.loads(web.get_resource_policy(resourceArn=site.arn)["policy"])["Statement"][0]["Sid"] == tag
-        assert len(web.list_web_function_revisions(functionName=site.name)["revisions"]) == 1
+        assert len(web.list_web_function_revisions(functionName=site.name)["revisions"]) == revisions
     assert "throttleConfig" not in web.get_web_function_endpoint(functionName=site.name, endpointName="prod")
     for one in ("P", "W", "WEndpoint", "WRevision"):
         drift = stacks.detect_stack_resource_drift(StackName=site.name, LogicalResourceId=one)["StackResourceDrift"]
