@@ -9,11 +9,15 @@
 TEST_JOBS=${TEST_JOBS:-$(awk -v jobs=$((JOBS + 1)) '/^MemTotal:/ { fit = $2 < 12e6 ? 3 : int($2 / 4e6); print (fit < jobs ? fit : jobs) }' /proc/meminfo)}
 
 # These exist only where the machine's own programs are missing or too old.
-PATH=$PWD/target/tools/node-26/bin:$PATH:$PWD/target/tools/go/bin
+PATH=$PWD/target/tools/node-26/bin:$PWD/target/tools/java-25/bin:$PATH:$PWD/target/tools/go/bin
+[ ! -d target/tools/java-25 ] || unset JAVA_HOME
 
 skipped() { echo "$*" >>"$RESULTS/skipped"; }
 junit_option() { echo "--junitxml=$(mktemp -u "$RESULTS/pytest-XXXX.xml")"; }
 pytest() { run_python -m pytest -q "$(junit_option)" "$@"; }
+
+# The gRPC example needs a newer Java than Debian 12 has.
+has_new_java() { has javac && printf '%s\n' 'javac 25' "$(javac -version 2>&1 | grep '^javac')" | sort -V -C; }
 
 # Installs SAM CLI, CDK, Terraform and the tests' npm packages.
 # Without micromamba, Debian 12 can run neither CDK nor Terraform, and their tests are skipped.
