@@ -200,6 +200,8 @@ VALUES = {
     r"(Block|Stripe)SizeBytes": 2**26,
     r"ExecutionEnvironmentMemoryGiBPerVCpu": 4,
     r"Quota\.Offset|Ingress\.FromPort|Egress\.FromPort": 1,
+    r"healthyRetryPolicy\.num\w+DelayRetries": 1,
+    r"backoffFunction": "exponential",
     r"FunctionWeight": 0.5,
     r"ThrottleConfig\.RateLimit": 100,
     r"SimplePrefix": {},
@@ -359,6 +361,7 @@ CONTEXTS = {
     r"Function\.(VpcConfig|FileSystemConfigs)": {
         "VpcConfig": {"SubnetIds": [shared("Subnet")], "SecurityGroupIds": [att("g", "GroupId")]}
     },
+    r"redrivePermission=byQueue": {"..sourceQueueArns": [att("z")]},
     r"LogFormat=Text": {"..ApplicationLogLevel": None},
     r"RuntimeVersionArn": {"..UpdateRuntimeOn": "Manual"},
     r"Mapping\.AmazonManagedKafkaEventSourceConfig": {**KAFKA, "EventSourceArn": arn("kafka", "cluster/c/1")},
