@@ -9,6 +9,7 @@ import time
 from registers import create_table, dynamodb
 
 NAME, RESTORES = "history", 50
+RESTORE = "RestoreTableToPointInTime"
 WRITERS, ITEMS_OF_WRITER = 2, 8
 INDEX = {
     "IndexName": "by-turn",
@@ -79,7 +80,7 @@ class Recovery:
 
     def call(self, operation, **members):
         answer = dynamodb(self.endpoints[0], operation, 60, **members)
-        assert answer.status == 200, (operation, answer)
+        assert answer.status == 200, (operation, answer.kind, answer.body)
         return json.loads(answer.body)
 
     def prepare(self):
@@ -108,7 +109,7 @@ class Recovery:
             endpoint = random.choice(self.endpoints)
             change = random.choice([{"Create": INDEX}, {"Delete": {"IndexName": INDEX["IndexName"]}}])
             dynamodb(endpoint, "UpdateTable", TableName=NAME, GlobalSecondaryIndexUpdates=[change], **turn)
-            dynamodb(endpoint, "RestoreTableToPointInTime", **self.restore(self.random_second()))
+            dynamodb(endpoint, RESTORE, **self.restore(self.random_second()))
 
     def join(self):
         for thread in self.threads:
@@ -124,11 +125,19 @@ class Recovery:
             "RestoreDateTime": second,
         }
 
+    def start_restore(self, deadline):
+        """Waits while the account has its 50 restores in progress, which include those that a fault interrupted."""
+        request = self.restore(self.random_second())
+        while b"LimitExceededException" in (answer := dynamodb(self.endpoints[0], RESTORE, 60, **request)).body:
+            assert time.monotonic() < deadline, "the earlier restores do not end"
+            time.sleep(0.5)
+        assert answer.status == 200, (answer.kind, answer.body)
+
     def check(self):
         """Returns the number of restored tables, and the promises that they break."""
         broken, deadline = [], time.monotonic() + 120
         for _ in range(RESTORES):
-            self.call("RestoreTableToPointInTime", **self.restore(self.random_second()))
+            self.start_restore(deadline)
         pages = [self.call("ListTables")]
         while start := pages[-1].get("LastEvaluatedTableName"):
             pages.append(self.call("ListTables", ExclusiveStartTableName=start))
