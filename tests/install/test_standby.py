@@ -174,7 +174,9 @@ def test_a_standby_returns_after_a_long_absence_and_the_next_loss_is_survived(cl
     until(lambda: "has already been removed" in patroni_log(), "PostgreSQL misses WAL", **WAIT)
     report = primary.run("hearth doctor", check=False)
     assert report.returncode == 1, report.stdout
-    assert re.search(r"FAIL +storage +PostgreSQL has 2 of its 3 copies.*\n +fix: `patronictl list`", report.stdout)
+    advice = re.search(r"FAIL +storage +PostgreSQL has 2 of its 3 copies.*\n +fix: .*?`(.+?)`", report.stdout)
+    assert advice, report.stdout
+    assert primary.address in primary.run(advice[1]).stdout, "the advised command lists the members"
     until(lambda: metrics(cluster, primary) == ["2", "3"], "the metrics show two copies", **WAIT)
 
     # The power fails again in the middle of the copy.
