@@ -82,7 +82,7 @@ def main(options):
         print("\n\n".join(parts.values()))
         return
     page = ROOT / "docs/internals/benchmarks.md"
-    parts["chart"] = "![Answers a second, and latencies by percentile](benchmarks.svg)"
+    parts["chart"] = "![Responses a second, and latencies by percentile](benchmarks.svg)"
     report.write_parts(page, parts)
     report.chart(shown, found["warm"], open_loops, page.with_suffix(".svg"))
     print(f"written: {page}")

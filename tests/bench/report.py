@@ -125,7 +125,7 @@ def closed(all, warm):
     head = [
         "server",
         "isolation",
-        "answers a second",
+        "responses a second",
         "p50, ms",
         "p99, ms",
         "CPU of the platform, µs",
@@ -221,8 +221,8 @@ def chart(all, warm, open_loops, file):
     figure = new_figure((12, 4.2))
     rates, *latencies = figure.subplots(1, 1 + len(OPEN))
     for server in all:
-        answers = [warm[server, count]["rate"] * (1 - warm[server, count]["refused"]) for count in CONNECTIONS]
-        rates.plot(list(map(str, CONNECTIONS)), answers, marker="o", label=title(server))
+        responses = [warm[server, count]["rate"] * (1 - warm[server, count]["refused"]) for count in CONNECTIONS]
+        rates.plot(list(map(str, CONNECTIONS)), responses, marker="o", label=title(server))
         for axes, name in zip(latencies, OPEN):
             axes.plot(
                 *zip(
@@ -233,7 +233,7 @@ def chart(all, warm, open_loops, file):
                     ]
                 )
             )
-    rates.set(title="closed loop (higher is better)", xlabel="connections", ylabel="answers a second", yscale="log")
+    rates.set(title="closed loop (higher is better)", xlabel="connections", ylabel="responses a second", yscale="log")
     for axes, name in zip(latencies, OPEN):
         axes.set(
             title=f"{name.partition(';')[0]} (lower is better)",

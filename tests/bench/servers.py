@@ -24,6 +24,7 @@ from load import TOOLS, Request, family
 from support.harness import BOOTSTRAP, HEARTH, ROLE, ROOT, RUNTIMES, Cluster, active, create, free_port, until, zipped
 
 RUST_SLEEP = ROOT / "target" / "functions" / "rust" / "sleep"
+BENCH = ROOT / "target" / os.environ.get("PROFILE", "release") / "bench"
 PEERS_PYTHON = TOOLS / "venv/bin/python"
 HANDLER = {"app.py": "def handler(event, context):\n    return event\n"}
 # Each streamed response has 16 parts of 64 KiB.
@@ -151,7 +152,7 @@ class Servers(contextlib.ExitStack):
 
     def bench(self, *arguments):
         """Starts a server of the program `bench`. Returns its process id and its address."""
-        process = self.start([ROOT / "target/release/bench", *arguments], stdout=subprocess.PIPE)
+        process = self.start([BENCH, *arguments], stdout=subprocess.PIPE)
         return process.pid, process.stdout.readline().decode().strip()
 
     def echo(self):

@@ -125,7 +125,8 @@ def chart(steps, file):
         row.suptitle(title, fontweight="bold")
         latency, rejections, sandboxes = row.subplots(1, 3, subplot_kw={"xlabel": "second", "xlim": (0, SECONDS)})
         for executable, timeline in step.timelines.items():
-            style = {"label": executable, "color": colors.setdefault(executable, f"C{len(colors)}"), "marker": "."}
+            color = colors.setdefault(executable, f"C{len(colors)}")
+            style = {"label": os.path.relpath(executable), "color": color, "marker": "."}
             latency.plot([one.p50_ms for one in timeline], **style)
             rejections.plot([100 * (one.rejected + one.failed) / step.rate for one in timeline], **style)
             sandboxes.plot([0, *(one.sandboxes for one in timeline)], **style)
