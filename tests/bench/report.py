@@ -1,6 +1,7 @@
 """The results as tables of Markdown, and as charts."""
 
 import datetime
+import hashlib
 import os
 import pathlib
 import platform
@@ -9,7 +10,7 @@ import statistics
 import subprocess
 
 from measure import CONNECTIONS, FUNCTIONS, OPEN, medians
-from support.harness import ROOT
+from support.harness import HEARTH, ROOT
 
 ROLES = ("gateway", "leader", "follower", "worker")
 
@@ -20,9 +21,11 @@ def machine(rounds):
     commit = subprocess.run(
         ["git", "describe", "--always", "--dirty"], cwd=ROOT, capture_output=True, text=True
     ).stdout.strip()
+    digest = hashlib.sha256(HEARTH.read_bytes()).hexdigest()
     return (
-        f"The run was on {datetime.date.today()}, at commit {commit}. The machine had {os.cpu_count()} cores "
-        f"({cpu[1] if cpu else platform.machine()}), {memory_gb:.0f} GB and Linux {platform.release()}.\n"
+        f"The run was on {datetime.date.today()}, at commit {commit}. The executable's SHA-256 starts with `{digest[:12]}`.\n"
+        f"The machine had {os.cpu_count()} cores ({cpu[1] if cpu else platform.machine()}), {memory_gb:.0f} GB "
+        f"and Linux {platform.release()}.\n"
         f"Its load average before the run was {os.getloadavg()[0]:.2f}. Each number is the median of {rounds} rounds."
     )
 
