@@ -390,15 +390,12 @@ impl<M: Machine> ConsensusInner<M> {
     /// responds and has the log, this node keeps leading, because a transfer would only pause the group.
     pub(super) async fn hand_over(&self) {
         let metrics = self.raft.metrics().borrow_watched().clone();
-        let voters: BTreeSet<u64> = metrics.membership_config.membership().voter_ids().collect();
-        let heir = metrics
-            .replication
-            .iter()
-            .flatten()
-            .filter(|(id, _)| **id != self.peers.node_id && voters.contains(id))
-            .filter(|(id, _)| self.progress(**id) == Progress::CaughtUp)
-            .max_by_key(|(_, matched)| **matched)
-            .map(|(id, _)| *id);
+        let voters = metrics.membership_config.membership().voter_ids();
+        let others = voters.filter(|id| *id != self.peers.node_id).map(|id| {
+            let matched = metrics.replication.as_ref().and_then(|all| *all.get(&id)?);
+            (id, self.progress(id), matched.map(|entry| entry.index))
+        });
+        let heir = choose_successor(others);
         let Some(heir) = heir.filter(|_| self.signals.leadership.borrow().is_leader) else {
             return;
         };
@@ -513,9 +510,30 @@ fn check_known(
     )))
 }
 
+/// Returns the voter with the longest log among those that respond and have caught up. Each voter
+/// has its id, its progress, and the index of the last entry that it has of the leader's log.
+fn choose_successor(voters: impl Iterator<Item = (u64, Progress, Option<u64>)>) -> Option<u64> {
+    voters
+        .filter(|(_, progress, _)| *progress == Progress::CaughtUp)
+        .max_by_key(|(_, _, matched)| *matched)
+        .map(|(id, _, _)| id)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_successor_has_the_longest_log_of_the_voters_that_respond() {
+        let voters = [
+            (2, Progress::Silent, Some(90)),
+            (3, Progress::Behind(80), Some(10)),
+            (4, Progress::CaughtUp, Some(89)),
+            (5, Progress::CaughtUp, Some(88)),
+        ];
+        assert_eq!(choose_successor(voters.into_iter()), Some(4));
+        assert_eq!(choose_successor(voters.into_iter().take(2)), None);
+    }
 
     #[test]
     fn a_member_may_be_added_again_where_it_is_and_with_its_disk_only() {
