@@ -75,6 +75,15 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    /// Returns the error for statements without a response. `commits` tells that the last one commits.
+    fn interrupted(cause: String, commits: bool) -> Self {
+        if commits {
+            Self::UnknownOutcome(cause)
+        } else {
+            Self::Unavailable(cause)
+        }
+    }
+
     /// Returns the message for a client. The details have the addresses of the database's servers.
     pub(crate) fn public_message(&self) -> &'static str {
         match self {

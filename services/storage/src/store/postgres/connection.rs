@@ -175,13 +175,7 @@ impl Connection {
             query.as_mut().now_or_never();
             queries.push(query);
         }
-        let uncertain = |text: String| {
-            if commits {
-                StoreError::UnknownOutcome(text)
-            } else {
-                StoreError::Unavailable(text)
-            }
-        };
+        let uncertain = |text: String| StoreError::interrupted(text, commits);
         let results = async {
             let mut rows = Vec::new();
             for (number, mut query) in queries.into_iter().enumerate() {

@@ -8,6 +8,7 @@
 mod connection;
 mod disks;
 mod options;
+mod runtime;
 pub(super) mod standby;
 
 use std::collections::BTreeMap;
@@ -20,12 +21,12 @@ use futures::stream::FuturesUnordered;
 use hearth_node::disk::{DiskBudget, DiskFullError};
 use hearth_node::{NodeEnv, blocking};
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
 use tracing::{debug, info, warn};
 
 use self::connection::{Command, Connection, classify};
 pub use self::options::PostgresOptions;
 use self::options::Servers;
+use self::runtime::BlockingRuntime;
 use self::standby::Standbys;
 use super::changes::Changes;
 use super::schema::{self, Type};
@@ -87,7 +88,7 @@ pub(super) struct Postgres {
     lease: Mutex<(i64, u64)>,
     standbys: Standbys,
     size: Arc<DatabaseSize>,
-    runtime: Handle,
+    runtime: BlockingRuntime,
     node_env: NodeEnv,
 }
 
@@ -244,7 +245,7 @@ impl Postgres {
             lease: Mutex::default(),
             standbys: Standbys::default(),
             size: Arc::default(),
-            runtime: Handle::current(),
+            runtime: BlockingRuntime::current(),
             node_env: node_env.clone(),
         };
         let mut connection = loop {
@@ -422,7 +423,7 @@ impl Postgres {
             let mut all = self.idle.lock();
             std::iter::from_fn(|| all.pop()).find(|one| self.is_current(one))
         };
-        let connection = idle.map_or_else(|| self.runtime.block_on(self.connect()), Ok)?;
+        let connection = idle.map_or_else(|| self.runtime.block_on(self.connect(), false), Ok)?;
         let statements: &[&str] = match access {
             Access::Write => &["BEGIN"],
             Access::Read | Access::Monitor | Access::Standby => &[SNAPSHOT],
@@ -574,7 +575,7 @@ impl PostgresSession<'_> {
         let sent = self
             .engine
             .runtime
-            .block_on(self.connection.run(&commands, commits));
+            .block_on(self.connection.run(&commands, commits), commits);
         if matches!(
             sent,
             Err(StoreError::Unavailable(_) | StoreError::UnknownOutcome(_))

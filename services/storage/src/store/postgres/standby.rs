@@ -138,8 +138,10 @@ impl Postgres {
     /// Starts a transaction on a standby. This function blocks.
     pub(super) fn begin_on_standby(&self) -> Result<BoxSession<'_>, StoreError> {
         let idle = self.standbys.idle.lock().pop();
-        let connection =
-            idle.map_or_else(|| self.runtime.block_on(self.connect_to_standby()), Ok)?;
+        let connection = idle.map_or_else(
+            || self.runtime.block_on(self.connect_to_standby(), false),
+            Ok,
+        )?;
         Ok(Box::new(PostgresSession {
             engine: self,
             connection,
