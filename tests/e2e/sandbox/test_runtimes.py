@@ -11,6 +11,7 @@ import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
+import botocore.session
 import pytest
 
 from support.capacity_providers import limit_to_one_sandbox, shared
@@ -470,6 +471,24 @@ def test_the_sdk_of_node_js_is_of_the_same_generation_as_on_aws(cluster, client,
     response, got = invoke(client, name, {"Name": name, "credentials": credentials})
     assert "FunctionError" not in response, got["errorMessage"]
     assert got == [2 if what.runtime == "nodejs16.x" else 3, name]
+
+
+# Returns the packages that cannot be loaded.
+UNLOADABLE = """exports.handler = async (names) => names.filter((name) => {
+    try { require(name); } catch { return true; }
+});
+"""
+
+
+@for_languages("nodejs", but=["nodejs16.x"])
+def test_the_sdk_of_node_js_has_a_client_for_each_service_of_hearth(client, what, name):
+    session = botocore.session.get_session()
+    crates = {folder.name for folder in (ROOT / "services").iterdir()} - {"hearth"}
+    services = crates & set(session.get_available_services()) | {"s3", "dynamodbstreams", "apigatewaymanagementapi"}
+    ids = [session.get_service_model(service).service_id.hyphenize() for service in sorted(services)]
+    packages = [f"@aws-sdk/client-{id}" for id in ids]
+    create(client, name, {"app.js": UNLOADABLE}, runtime=what.runtime, Timeout=60, MemorySize=1769)
+    assert invoke_ok(client, name, [*packages, "@aws-crypto/sha256-js", "absent"]) == ["absent"]
 
 
 # What `import` and `require` find: as at AWS, both look among the function's own packages, then in layers, then in the
