@@ -8,7 +8,8 @@ use hearth_oci_registry::{Registry, RegistryError, RegistryOptions};
 
 use crate::model::{
     AuthorizationData, DescribeImagesRequest, DescribeImagesResponse, GetAuthorizationTokenRequest,
-    GetAuthorizationTokenResponse, ImageDetail, ImageIdentifier, codes,
+    GetAuthorizationTokenResponse, ImageDetail, ImageIdentifier, ListImagesRequest,
+    ListImagesResponse, codes,
 };
 use crate::repositories::{StoredRepository, not_found};
 
@@ -89,6 +90,28 @@ pub(crate) async fn token(
             expires_at: Some(timestamp(cx.platform.unix_ms() + TOKEN_MS)),
             proxy_endpoint: Some(format!("{}://{}", images.scheme, images.host)),
         }]),
+    })
+}
+
+/// Lists the images of a repository, which has none without a registry. CDK calls this before it
+/// deletes a repository.
+///
+/// # Errors
+/// A registry is connected. It cannot list the images without tags.
+pub(crate) async fn list(
+    cx: &Context,
+    input: ListImagesRequest,
+) -> Result<ListImagesResponse, Error> {
+    let name = input.repository_name;
+    let known = cx.get::<StoredRepository>(&name).await?;
+    known.ok_or_else(|| not_found(cx, &name))?;
+    if cx.platform.parts().get::<ImageRegistry>().is_some() {
+        let text = "Lists of all images are not supported. Ask the operator's registry for them.";
+        return Err(Error::new(codes::INVALID_PARAMETER, text));
+    }
+    Ok(ListImagesResponse {
+        image_ids: Some(Vec::new()),
+        next_token: None,
     })
 }
 

@@ -38,6 +38,7 @@ pub fn service() -> Service {
         .on(repositories::put_scanning)
         .on(repositories::put_mutability)
         .on(images::describe)
+        .on(images::list)
         .on(images::token)
         .on(policies::set_policy)
         .on(policies::get_policy)

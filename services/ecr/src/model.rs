@@ -233,10 +233,12 @@ pub struct ImageDetail {
     pub last_activated_at: Option<Timestamp>,
 }
 
-#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[derive(Clone, Default, PartialEq, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ImageIdentifier {
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub image_digest: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub image_tag: Option<String>,
 }
 
@@ -274,6 +276,32 @@ pub struct ImageTagMutabilityExclusionFilter {
     pub filter_type: String,
     #[serde(default)]
     pub filter: String,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ListImagesFilter {
+    pub tag_status: Option<String>,
+    pub image_status: Option<String>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ListImagesRequest {
+    pub registry_id: Option<String>,
+    pub repository_name: String,
+    pub next_token: Option<String>,
+    pub max_results: Option<i32>,
+    pub filter: Option<ListImagesFilter>,
+}
+
+#[derive(Clone, Default, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ListImagesResponse {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image_ids: Option<Vec<ImageIdentifier>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_token: Option<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Debug, Deserialize)]
@@ -421,6 +449,9 @@ impl Input for GetLifecyclePolicyRequest {
 impl Input for GetRepositoryPolicyRequest {
     const SHAPE: &'static str = "GetRepositoryPolicyRequest";
 }
+impl Input for ListImagesRequest {
+    const SHAPE: &'static str = "ListImagesRequest";
+}
 impl Input for PutImageScanningConfigurationRequest {
     const SHAPE: &'static str = "PutImageScanningConfigurationRequest";
 }
@@ -459,6 +490,9 @@ impl Output for GetLifecyclePolicyResponse {
 }
 impl Output for GetRepositoryPolicyResponse {
     const SHAPE: &'static str = "GetRepositoryPolicyResponse";
+}
+impl Output for ListImagesResponse {
+    const SHAPE: &'static str = "ListImagesResponse";
 }
 impl Output for PutImageScanningConfigurationResponse {
     const SHAPE: &'static str = "PutImageScanningConfigurationResponse";

@@ -375,6 +375,7 @@ const LIBRARY = {
   "aws_ec2.SecurityGroup": deploys(() => ({ vpc: vpc() })),
   "aws_ec2.Vpc": deploys(),
   "aws_ecr.Repository": deploys(),
+  "aws_ecr.Repository/autoDeleteImages": deploys(() => ({ autoDeleteImages: true, removalPolicy: cdk.RemovalPolicy.DESTROY })),
   "aws_events.ApiDestination": deploys(() => ({ connection: add(events.Connection, connection()), endpoint: "https://example.com" })),
   "aws_events.Archive": deploys(() => ({ sourceEventBus: add(events.EventBus), ...ruleProps() })),
   "aws_events.Connection": deploys(connection),
