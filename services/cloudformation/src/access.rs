@@ -34,6 +34,24 @@ const UNENFORCED: [&str; 5] = [
     "StackPolicyURL",
 ];
 
+/// Returns the context in which a request reads what its stack needs: that of the stack's role, or
+/// else the caller's.
+///
+/// # Errors
+/// CloudFormation cannot assume the role.
+pub(crate) fn stack_context(
+    cx: &Context,
+    role: Option<&String>,
+    stack_id: &str,
+) -> Result<Context, Error> {
+    match role {
+        Some(role) => cx
+            .assume_role(role, PRINCIPAL, stack_id)
+            .map_err(|failure| crate::invalid(failure.message)),
+        None => Ok(cx.via("cloudformation")),
+    }
+}
+
 /// Checks the constraints of an input, and rejects restrictions that would have no effect.
 pub(crate) fn validate(operation: &'static Operation, members: &InputMembers) -> Result<(), Error> {
     crate::MODEL.check(operation, members)?;

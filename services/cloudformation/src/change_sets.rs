@@ -14,8 +14,9 @@ use crate::model::{
 use crate::names::check_stack;
 use crate::preview::{self, Change, PropertyChange};
 use crate::stacks::{begin, check_role, check_updatable, find, new_id, operation, store_new};
+use crate::template::Template;
 use crate::text::StoredText;
-use crate::{TRANSFORM_FAILED, describe, import, invalid};
+use crate::{TRANSFORM_FAILED, access, describe, import, invalid, stack_outputs};
 
 /// The number of changes per page.
 const PAGE: usize = 100;
@@ -128,12 +129,13 @@ async fn fill(
         Err(error) => return Err(error),
         Ok(mut prepared) => {
             let mut changes = preview::changes(cx, stack, &prepared).await?;
+            let reader = || access::stack_context(cx, role_of(change_set, stack), &stack.id);
             if let Some(provided) = imports {
                 let imports = import::identifiers(cx, &prepared.template, provided)?;
-                import::check(cx, &mut changes, &imports).await?;
+                import::check(&reader()?, &mut changes, &imports).await?;
                 prepared.definition.imports = imports;
             } else if imports_existing {
-                import::check_free(cx, &changes).await?;
+                import::check_free(&reader()?, &changes).await?;
             }
             let is_update = change_set.kind == OperationKind::Update;
             let is_same = is_update && changes.is_empty();
@@ -147,6 +149,12 @@ async fn fill(
         }
     }
     Ok(())
+}
+
+/// Returns the role with which a change set is executed, if any.
+fn role_of<'a>(change_set: &'a ChangeSet, stack: &'a Stack) -> Option<&'a String> {
+    let own = change_set.settings.role_arn.as_ref();
+    own.or(stack.settings.role_arn.as_ref())
 }
 
 /// Returns the stack that a change set is for. The first change set creates the stack.
@@ -391,11 +399,12 @@ pub(crate) async fn execute_change_set(
         return Err(Error::new(codes::INVALID_CHANGE_SET_STATUS, text));
     }
     let set = &found.value;
-    // Check that the change set's template can still be loaded, because an operation without its
-    // template could never complete.
-    set.target.processed.load(cx, stack.unique()).await?;
+    let template = Template::from_definition(cx, &stack, &set.target).await?;
     let mut operation = operation(cx, set.kind, input.client_request_token);
     operation.target = set.target.clone();
+    // The other stacks may have been deployed since the change set was created.
+    operation.target.stack_outputs =
+        stack_outputs::read(cx, role_of(set, &stack), &stack, &template, &set.target).await?;
     let on_failure = set.settings.on_failure.clone();
     operation.disable_rollback =
         input.disable_rollback == Some(true) || on_failure.as_deref() == Some("DO_NOTHING");

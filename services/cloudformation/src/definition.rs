@@ -11,7 +11,7 @@ use crate::parameters::{self, Parameter};
 use crate::scope::TemplateScope;
 use crate::template::{DeclaredResource, Template};
 use crate::text::StoredText;
-use crate::{invalid, macros, source};
+use crate::{access, invalid, macros, source, stack_outputs};
 
 /// The parts of a request that define a stack.
 #[derive(Clone, Debug, Default)]
@@ -58,6 +58,7 @@ impl PreparedDefinition {
 }
 
 /// Reads, transforms and checks a template with its parameters. `stack` is the stack being updated.
+/// Without one, the outputs of other stacks are not read, because their names may depend on its own.
 ///
 /// # Errors
 /// The template or a parameter is invalid, or a capability is missing.
@@ -111,14 +112,19 @@ pub(crate) async fn prepare(
             .map(|current| current.tags.clone())
             .unwrap_or_default(),
     };
+    let mut definition = StackDefinition {
+        description: template.description(),
+        parameters: values,
+        capabilities: request.capabilities,
+        tags,
+        ..StackDefinition::default()
+    };
+    if let Some(stack) = stack {
+        let outputs = stack_outputs::read(cx, role, stack, &template, &definition).await?;
+        definition.stack_outputs = outputs;
+    }
     Ok(PreparedDefinition {
-        definition: StackDefinition {
-            description: template.description(),
-            parameters: values,
-            capabilities: request.capabilities,
-            tags,
-            ..StackDefinition::default()
-        },
+        definition,
         template,
         original,
         processed,
@@ -198,12 +204,7 @@ pub(crate) async fn read_parameter(
         name: &name,
         with_decryption: false,
     };
-    let reader = match role {
-        Some(role) => cx
-            .assume_role(role, crate::access::PRINCIPAL, stack_id)
-            .map_err(|failure| invalid(failure.message))?,
-        None => cx.via("cloudformation"),
-    };
+    let reader = access::stack_context(cx, role, stack_id)?;
     let response = match reader.send(&request).await {
         Ok(response) => response,
         Err(failure) if failure.is_retryable() => {

@@ -16,6 +16,7 @@ use serde_json::{Map, Value};
 
 use crate::drift::{DriftDetection, ResourceDrift};
 use crate::parameters::Parameter;
+use crate::stack_outputs::StackOutputs;
 use crate::text::StoredText;
 
 /// A stack. Its document is named after the stack, or after its id once it is deleted.
@@ -118,6 +119,9 @@ pub(crate) struct StackDefinition {
     /// The identifiers of the resources to import, by their logical ids.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) imports: BTreeMap<String, Map<String, Value>>,
+    /// The values that `Fn::GetStackOutput` returns.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) stack_outputs: StackOutputs,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -170,12 +174,15 @@ impl DocumentType for Stack {
     const KIND: &'static str = "cloudformation/stack";
     const SECRET: &'static [&'static str] = &[
         "current.parameters",
+        "current.stack_outputs",
         "operation.target.parameters",
+        "operation.target.stack_outputs",
         "outputs.value",
         "reason",
         "request.digest",
         "request.failure",
         "settings.previous.parameters",
+        "settings.previous.stack_outputs",
     ];
 }
 
@@ -303,5 +310,6 @@ impl ChangeSet {
 
 impl DocumentType for ChangeSet {
     const KIND: &'static str = "cloudformation/change-set";
-    const SECRET: &'static [&'static str] = &["target.parameters", "reason"];
+    const SECRET: &'static [&'static str] =
+        &["target.parameters", "target.stack_outputs", "reason"];
 }

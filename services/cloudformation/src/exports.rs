@@ -70,22 +70,17 @@ async fn importers(cx: &Context) -> Result<BTreeMap<String, BTreeSet<String>>, E
     {
         let target = stack.operation.as_ref().map(|operation| &operation.target);
         for definition in std::iter::once(&stack.current).chain(target) {
-            let text = definition.processed.load(cx, stack.unique()).await?;
+            let source = definition.processed.load(cx, stack.unique()).await?;
             // Skip parsing in the common case that the template imports nothing.
-            if !text.contains("ImportValue") {
+            if !source.contains("ImportValue") {
                 continue;
             }
-            let template = Template::read(&text)?;
+            let template = Template::read(&source)?;
             let scope = TemplateScope::without_resources(cx, stack, &template, definition);
-            let mut names = Vec::new();
-            let sections = ["Resources", "Outputs"].map(|name| template.section(name));
-            for declared in sections.into_iter().flat_map(Map::values) {
-                if scope.holds(declared["Condition"].as_str()) != Ok(false) {
-                    collect_imports(declared, &scope, &mut names);
-                }
-            }
-            for name in names {
-                let users = importers.entry(name).or_default();
+            let names = arguments_of("Fn::ImportValue", &scope).into_iter();
+            // Harmless: a name that cannot be resolved fails the resource that uses it.
+            for name in names.filter_map(|name| resolve(name, &scope).ok().flatten()) {
+                let users = importers.entry(text(&name)).or_default();
                 users.insert(stack.name.clone());
             }
         }
@@ -93,15 +88,31 @@ async fn importers(cx: &Context) -> Result<BTreeMap<String, BTreeSet<String>>, E
     Ok(importers)
 }
 
-/// Adds the names of the exports that a value imports. Such names cannot depend on resources.
-fn collect_imports(value: &Value, scope: &TemplateScope<'_>, names: &mut Vec<String>) {
+/// Returns the argument of each call of the function `name` in the scope's resources and outputs,
+/// except where a condition leaves it out.
+pub(crate) fn arguments_of<'a>(name: &str, scope: &TemplateScope<'a>) -> Vec<&'a Value> {
+    let mut arguments = Vec::new();
+    let sections = ["Resources", "Outputs"].map(|name| scope.template.section(name));
+    for declared in sections.into_iter().flat_map(Map::values) {
+        if scope.holds(declared["Condition"].as_str()) != Ok(false) {
+            collect_arguments(name, declared, scope, &mut arguments);
+        }
+    }
+    arguments
+}
+
+fn collect_arguments<'a>(
+    name: &str,
+    value: &'a Value,
+    scope: &TemplateScope<'_>,
+    found: &mut Vec<&'a Value>,
+) {
     let children: Vec<&Value> = match value {
         Value::Array(items) => items.iter().collect(),
         Value::Object(members) => match function(members) {
-            Some(("Fn::ImportValue", name)) => {
-                // Harmless: a name that cannot be resolved fails the resource that uses it.
-                names.extend(resolve(name, scope).ok().flatten().as_ref().map(text));
-                vec![name]
+            Some((called, argument)) if called == name => {
+                found.push(argument);
+                vec![argument]
             }
             Some(("Fn::If", arguments)) => match scope.holds(arguments[0].as_str()) {
                 Ok(holds) if arguments[0].is_string() => {
@@ -114,7 +125,7 @@ fn collect_imports(value: &Value, scope: &TemplateScope<'_>, names: &mut Vec<Str
         _ => Vec::new(),
     };
     for child in children {
-        collect_imports(child, scope, names);
+        collect_arguments(name, child, scope, found);
     }
 }
 

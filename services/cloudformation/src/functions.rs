@@ -3,12 +3,15 @@
 //! <https://docs.aws.amazon.com/AWSCloudFormation/latest/TemplateReference/intrinsic-function-reference.html>
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_core::bounded::{Allowance, json};
 pub(crate) use hearth_kit::cloudformation::{boolean, text};
 use serde_json::{Map, Value};
+
+pub(crate) const GET_STACK_OUTPUT: &str = "Fn::GetStackOutput";
 
 /// The maximum nesting depth of functions. The limit is Hearth's own.
 const DEPTH_MAX: usize = 100;
@@ -56,6 +59,52 @@ pub(crate) enum ResolveError {
     Wrong(String),
 }
 
+/// The argument of `Fn::GetStackOutput`.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct OutputReference {
+    /// The name or the id of the stack.
+    pub(crate) stack: String,
+    pub(crate) output: String,
+    /// `None` is the region of the stack that has the reference.
+    pub(crate) region: Option<String>,
+}
+
+impl OutputReference {
+    /// Parses an argument whose own functions are resolved.
+    ///
+    /// # Errors
+    /// A member is missing, unknown or not supported.
+    pub(crate) fn parse(argument: &Value) -> Result<Self, ResolveError> {
+        let malformed = |cause: &str| wrong(format!("Template error: {GET_STACK_OUTPUT} {cause}"));
+        let names = argument.as_object().into_iter().flat_map(|all| all.keys());
+        for name in names {
+            match name.as_str() {
+                "StackName" | "OutputName" | "Region" => {}
+                "RoleArn" => {
+                    return Err(malformed(
+                        "with RoleArn is not supported by Hearth. Pass a value from another account as a parameter.",
+                    ));
+                }
+                other => return Err(malformed(&format!("has the unknown member {other}"))),
+            }
+        }
+
+        let member = |name: &str| argument.get(name).map(text).filter(|one| !one.is_empty());
+        let required = |name| member(name).ok_or_else(|| malformed(&format!("requires {name}")));
+        Ok(Self {
+            stack: required("StackName")?,
+            output: required("OutputName")?,
+            region: member("Region"),
+        })
+    }
+}
+
+impl fmt::Display for OutputReference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "output {} of the stack {}", self.output, self.stack)
+    }
+}
+
 /// The values that functions refer to.
 pub(crate) trait ResolveContext {
     /// Returns the value of `Ref` for a parameter, a pseudo parameter or a resource.
@@ -67,6 +116,8 @@ pub(crate) trait ResolveContext {
     fn condition(&self, name: &str, left: usize) -> Result<bool, ResolveError>;
     /// Returns the value that another stack exports.
     fn import(&self, name: &str) -> Result<Value, ResolveError>;
+    /// Returns the value of an output of another stack.
+    fn stack_output(&self, reference: &OutputReference) -> Result<Value, ResolveError>;
     /// Returns the mappings of the template.
     fn mappings(&self) -> &Map<String, Value>;
     /// Returns the names of the region's zones.
@@ -192,6 +243,7 @@ fn call(name: &str, argument: &Value, known: &dyn ResolveContext, left: usize) -
         "Fn::Base64" => Value::String(STANDARD.encode(text(&resolved(argument)?))),
         "Fn::FindInMap" => return find_in_map(argument, known, left),
         "Fn::ImportValue" => known.import(&text(&resolved(argument)?))?,
+        GET_STACK_OUTPUT => known.stack_output(&OutputReference::parse(&resolved(argument)?)?)?,
         "Fn::GetAZs" => Value::from(known.zones()),
         "Fn::Cidr" => crate::cidr::blocks(&list(resolved(argument)?)).map_err(wrong)?,
         // Sorted, so that reordering members does not update the resource.
@@ -203,7 +255,7 @@ fn call(name: &str, argument: &Value, known: &dyn ResolveContext, left: usize) -
                  Fn::GetAtt, Fn::GetAZs, Fn::ImportValue, Fn::Join, Fn::Split, Fn::FindInMap, \
                  Fn::Select, Ref, Fn::Equals, Fn::If, Fn::Not, Condition, Fn::And, Fn::Or, \
                  Fn::Contains, Fn::EachMemberEquals, Fn::EachMemberIn, Fn::ValueOf, Fn::ValueOfAll, \
-                 Fn::RefAll, Fn::Sub, Fn::Cidr]"
+                 Fn::RefAll, Fn::Sub, Fn::Cidr, Fn::GetStackOutput]"
             )));
         }
     };
@@ -536,6 +588,9 @@ mod tests {
         fn import(&self, name: &str) -> Result<Value, ResolveError> {
             Ok(json!(format!("imported {name}")))
         }
+        fn stack_output(&self, reference: &OutputReference) -> Result<Value, ResolveError> {
+            Ok(json!(reference.to_string()))
+        }
         fn mappings(&self) -> &Map<String, Value> {
             &self.0
         }
@@ -593,6 +648,10 @@ mod tests {
             (
                 json!({"Fn::ImportValue": {"Fn::Sub": "${P}"}}),
                 json!("imported <P>"),
+            ),
+            (
+                json!({"Fn::GetStackOutput": {"StackName": {"Ref": "P"}, "OutputName": "O"}}),
+                json!("output O of the stack <P>"),
             ),
             (
                 json!({"Fn::And": [{"Condition": "Yes"}, {"Fn::Not": [{"Fn::Equals": ["a", "b"]}]}]}),

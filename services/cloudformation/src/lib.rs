@@ -11,6 +11,7 @@
 //! - `check`: the dry run of `hearth check`.
 //! - `drift`: the differences between a template and its resources.
 //! - `import`: existing resources that become part of a stack.
+//! - `stack_outputs`: the outputs that a template reads from other stacks.
 //! - `requests`: changes of single resources, for the Cloud Control API.
 //! - `stacks`, `change_sets`, `describe`, `events`, `exports`, `templates`: the handlers.
 
@@ -49,6 +50,7 @@ mod scope;
 mod serverless;
 mod signals;
 mod source;
+mod stack_outputs;
 mod stacks;
 mod steps;
 mod template;

@@ -14,7 +14,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::documents::PhysicalResource;
-use crate::functions::{OutputBudget, ResolveContext, ResolveError, resolve, text};
+use crate::functions::{
+    OutputBudget, OutputReference, ResolveContext, ResolveError, resolve, text,
+};
 use crate::parameters::Parameter;
 use crate::serverless::LocalTranslator;
 use crate::template::Template;
@@ -192,6 +194,10 @@ impl ResolveContext for TransformRun<'_> {
 
     fn import(&self, name: &str) -> Result<Value, ResolveError> {
         Err(ResolveError::Waits(name.to_owned()))
+    }
+
+    fn stack_output(&self, reference: &OutputReference) -> Result<Value, ResolveError> {
+        Err(ResolveError::Waits(reference.stack.clone()))
     }
 
     fn mappings(&self) -> &Map<String, Value> {

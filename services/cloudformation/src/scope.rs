@@ -7,7 +7,9 @@ use hearth_kit::Context;
 use serde_json::{Map, Value};
 
 use crate::documents::{PhysicalResource, Stack, StackDefinition};
-use crate::functions::{OutputBudget, ResolveContext, ResolveError, evaluate_condition, wrong};
+use crate::functions::{
+    OutputBudget, OutputReference, ResolveContext, ResolveError, evaluate_condition, wrong,
+};
 use crate::template::Template;
 
 /// The maximum nesting depth of functions in a condition.
@@ -161,6 +163,21 @@ impl ResolveContext for TemplateScope<'_> {
         // the change set is executed.
         let found = found.or_else(|| self.is_preview.then_some(crate::preview::UNKNOWN));
         let found = found.ok_or_else(|| wrong(format!("No export named {name} found.")))?;
+        Ok(found.into())
+    }
+
+    fn stack_output(&self, reference: &OutputReference) -> Result<Value, ResolveError> {
+        if let Some(region) = reference.region.as_ref().filter(|one| *one != self.region) {
+            return Err(wrong(format!(
+                "The {reference} is in {region}, but this cluster has only the region {}.",
+                self.region
+            )));
+        }
+        let outputs = self.definition.stack_outputs.get(&reference.stack);
+        let found = outputs.and_then(|all| Some(all.get(&reference.output)?.as_str()));
+        // As with an export, the output may exist by the time a change set is executed.
+        let found = found.or_else(|| self.is_preview.then_some(crate::preview::UNKNOWN));
+        let found = found.ok_or_else(|| wrong(format!("The {reference} was not found.")))?;
         Ok(found.into())
     }
 

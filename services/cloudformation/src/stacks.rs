@@ -16,7 +16,7 @@ use crate::model::{
 use crate::names::check_stack;
 use crate::steps::{OperationPhase, in_progress_status};
 use crate::work::{check_idle, event};
-use crate::{events, exports, invalid, preview};
+use crate::{events, exports, invalid, preview, stack_outputs};
 
 /// The maximum number of stacks per account: "2000".
 const STACKS_MAX: u32 = 2_000;
@@ -119,8 +119,17 @@ pub(crate) async fn create(
         role_arn: input.role_arn.clone(),
         ..DefinitionInput::default()
     };
-    let prepared = prepare(cx, request, None).await?;
+    let mut prepared = prepare(cx, request, None).await?;
     let id = new_id(cx, &name);
+    let named = Stack {
+        id: id.clone(),
+        name: name.clone(),
+        ..Stack::default()
+    };
+    let role = input.role_arn.as_ref();
+    prepared.definition.stack_outputs =
+        stack_outputs::read(cx, role, &named, &prepared.template, &prepared.definition).await?;
+
     let unique = id.rsplit('/').next().unwrap_or_default().to_owned();
     let on_failure = input.on_failure;
     let mut operation = operation(cx, OperationKind::Create, input.client_request_token);

@@ -195,6 +195,9 @@ def test_a_guess_causes_no_rejection_and_hides_none(tmp_path):
         "Rule": resource("Events::Rule", ScheduleExpression=ref("Schedule")),
         "Slow": resource("SQS::Queue", QueueName=ref("Schedule"), DelaySeconds=9999),
         "Shared": parameter({"Fn::ImportValue": "shared-url"}),
+        "Output": parameter(
+            {"Fn::GetStackOutput": {"StackName": "shared", "OutputName": "Url", "Region": "eu-west-1"}}
+        ),
         "Secret": parameter("{{resolve:ssm:/no/such}}"),
         "Logs": resource("Logs::LogGroup", LogGroupName=ref("Group")),
     }
@@ -208,10 +211,13 @@ def test_a_guess_causes_no_rejection_and_hides_none(tmp_path):
         ("Rule", "unchecked"),
         ("Slow", "rejected"),
         ("Shared", "different"),
+        ("Output", "different"),
         ("Secret", "different"),
         ("Logs", "different"),
     ]
-    for finding, needed in zip(found[-3:], ["shared-url", "/no/such", "the default of Group"]):
+    for finding, needed in zip(
+        found[-4:], ["shared-url", "Url of the stack shared", "/no/such", "the default of Group"]
+    ):
         assert needed in finding["message"]
     assert ("Rule", "rejected") in summarize(findings("--parameter", "Schedule=often", file))
 

@@ -22,7 +22,7 @@ NOT_SWEPT = {
     "aws_lambda.DockerImageFunction": "CDK builds its image with Docker",
 } | {
     f"aws_cloudwatch.{name}": "it belongs to CloudWatch's domains and spaces, which Hearth lacks"
-    for name in "AccessGrant AccessProfile Domain DomainAccessGrantForOrganization DomainForOrganization OmniDashboard Space".split()
+    for name in "AccessGrant AccessProfile Alert Domain DomainAccessGrantForOrganization DomainForOrganization OmniDashboard Space".split()
 }
 # The stacks with a setting that Hearth lacks, and its name. A stack with a type that Hearth lacks needs no entry.
 REJECTED = {

@@ -16,12 +16,17 @@ const cdk = require("aws-cdk-lib");
 const lambda = require("aws-cdk-lib/aws-lambda");
 const apigateway = require("aws-cdk-lib/aws-apigateway");
 const ec2 = require("aws-cdk-lib/aws-ec2");
+const sqs = require("aws-cdk-lib/aws-sqs");
 const env = { account: process.env.CDK_DEFAULT_ACCOUNT, region: process.env.CDK_DEFAULT_REGION };
-const stack = new cdk.Stack(new cdk.App(), process.env.STACK, { env });
+// These are the flags of `cdk init`.
+const app = new cdk.App({ context: require("aws-cdk-lib/recommended-feature-flags.json") });
+const queue = new sqs.Queue(new cdk.Stack(app, `${process.env.STACK}-data`, { env }), "Queue");
+const stack = new cdk.Stack(app, process.env.STACK, { env });
 const handler = new lambda.Function(stack, "Hello", {
   runtime: lambda.Runtime.PYTHON_3_11, handler: "app.handler", code: lambda.Code.fromAsset("code"),
-  vpc: ec2.Vpc.fromLookup(stack, "Vpc", { isDefault: true }),
+  vpc: ec2.Vpc.fromLookup(stack, "Vpc", { isDefault: true }), environment: { QUEUE: queue.queueUrl },
 });
+queue.grantSendMessages(handler);
 new apigateway.LambdaRestApi(stack, "Api", { handler });
 """
 SERVERLESS = """
@@ -129,7 +134,7 @@ def test_cdk(cluster, name, tmp_path):
     project.tell(cdk, "bootstrap")
 
     def deployed():
-        project.tell(cdk, "deploy", "--require-approval", "never", "--outputs-file", "out.json")
+        project.tell(cdk, "deploy", "--all", "--require-approval", "never", "--outputs-file", "out.json")
         return next(iter(json.loads((tmp_path / "out.json").read_text())[name].values()))
 
     url = deployed()
@@ -137,11 +142,11 @@ def test_cdk(cluster, name, tmp_path):
     code.write_text(HELLO.replace("hello", "again"))
     assert deployed() == url
     project.answers(url, "again")
-    with project.watching(cdk, "watch", ready="Total time"):
+    with project.watching(cdk, "watch", name, "--exclusively", ready="Total time"):
         code.write_text(HELLO.replace("hello", "watched"))
         project.answers(url, "watched")
     # The killed `cdk watch` has left its lock in cdk.out.
-    project.tell(cdk, "destroy", "--force", "--output", "destroy.out")
+    project.tell(cdk, "destroy", "--all", "--force", "--output", "destroy.out")
     assert not left(cluster, name)
 
 

@@ -13,7 +13,7 @@ use hearth_kit::pattern;
 use hearth_kit::schedule::{Schedule, Utc};
 use serde_json::{Map, Value, json};
 
-use crate::functions::{OutputBudget, ResolveContext, ResolveError};
+use crate::functions::{OutputBudget, OutputReference, ResolveContext, ResolveError};
 use crate::{calculate, document, foreach, functions, math, states};
 
 const NOW_MS: u64 = 1_700_000_000_000;
@@ -100,6 +100,10 @@ impl ResolveContext for Stack {
 
     fn import(&self, name: &str) -> Result<Value, ResolveError> {
         Ok(name.into())
+    }
+
+    fn stack_output(&self, reference: &OutputReference) -> Result<Value, ResolveError> {
+        Ok(reference.to_string().into())
     }
 
     fn mappings(&self) -> &Map<String, Value> {

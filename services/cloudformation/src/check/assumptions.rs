@@ -11,7 +11,9 @@ use serde_json::{Map, Value};
 
 use super::report::Report;
 use super::{StackInput, Verdict, children};
-use crate::functions::{OutputBudget, ResolveContext, ResolveError, references, text};
+use crate::functions::{
+    OutputBudget, OutputReference, ResolveContext, ResolveError, references, text,
+};
 use crate::model::Parameter as InputParameter;
 use crate::parameters::{self, Parameter};
 use crate::scope::TemplateScope;
@@ -229,8 +231,9 @@ fn assumed_parameter(cx: &Context, name: &str, rules: &Value) -> String {
 pub(super) fn assumed_value(account: &str, name: &str) -> String {
     let mut name = name.to_ascii_lowercase();
     name.retain(|c| c.is_ascii_alphanumeric());
-    // The exports that CDK generates end with a hash.
-    let hash_digits = if name.contains("exportsoutput") { 8 } else { 0 };
+    // The exports and outputs that CDK generates end with a hash.
+    let has_hash = name.contains("exportsoutput") || name.starts_with("publishoutput");
+    let hash_digits = if has_hash { 8 } else { 0 };
     let is_arn = name[..name.len() - hash_digits].ends_with("arn");
     match () {
         () if name.contains("role") && is_arn => format!("arn:aws:iam::{account}:role/{name}"),
@@ -256,7 +259,7 @@ pub(super) struct AssumingScope<'a> {
     pub(super) assumptions: &'a Assumptions,
     /// The names of the assumptions that have been used.
     pub(super) used: RefCell<BTreeSet<String>>,
-    /// The exports that have been read.
+    /// The values of other stacks that have been read, such as `export NAME`.
     pub(super) imports: RefCell<BTreeSet<String>>,
 }
 
@@ -300,8 +303,14 @@ impl ResolveContext for AssumingScope<'_> {
 
     fn import(&self, name: &str) -> Result<Value, ResolveError> {
         self.used.borrow_mut().insert(name.to_owned());
-        self.imports.borrow_mut().insert(name.to_owned());
+        self.imports.borrow_mut().insert(format!("export {name}"));
         Ok(assumed_value(self.known.account, name).into())
+    }
+
+    fn stack_output(&self, reference: &OutputReference) -> Result<Value, ResolveError> {
+        self.used.borrow_mut().insert(reference.output.clone());
+        self.imports.borrow_mut().insert(reference.to_string());
+        Ok(assumed_value(self.known.account, &reference.output).into())
     }
 
     fn mappings(&self) -> &Map<String, Value> {

@@ -207,8 +207,8 @@ impl DryRun<'_> {
             }
         }
 
-        for export in scope.imports.take() {
-            let message = format!("It needs the export {export}, so its stack must exist first.");
+        for value in scope.imports.take() {
+            let message = format!("It needs the {value}, so its stack must exist first.");
             self.report.push(
                 self.report
                     .finding(section, name, Verdict::Different, &message),
