@@ -55,6 +55,14 @@ pub(crate) fn stack_context(
 /// Checks the constraints of an input, and rejects restrictions that would have no effect.
 pub(crate) fn validate(operation: &'static Operation, members: &InputMembers) -> Result<(), Error> {
     crate::MODEL.check(operation, members)?;
+    let rollback = members.named.get("RollbackConfiguration");
+    let triggers = rollback.and_then(|rollback| rollback["RollbackTriggers"].as_array());
+    if triggers.is_some_and(|triggers| !triggers.is_empty()) {
+        return Err(crate::invalid(
+            "Hearth does not enforce RollbackTriggers. Leave them out, and watch the alarms yourself.",
+        ));
+    }
+
     let is_set = |name: &&str| match members.named.get(*name) {
         None | Some(Value::Null) => false,
         Some(Value::Array(items)) => !items.is_empty(),

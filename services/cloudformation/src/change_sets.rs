@@ -13,7 +13,9 @@ use crate::model::{
 };
 use crate::names::check_stack;
 use crate::preview::{self, Change, PropertyChange};
-use crate::stacks::{begin, check_role, check_updatable, find, new_id, operation, store_new};
+use crate::stacks::{
+    begin, check_role, check_updatable, disables_rollback, find, new_id, operation, store_new,
+};
 use crate::template::Template;
 use crate::text::StoredText;
 use crate::{TRANSFORM_FAILED, access, describe, import, invalid, stack_outputs};
@@ -31,7 +33,7 @@ pub(crate) async fn create_change_set(
     check_role(cx, input.role_arn.as_ref())?;
     if let Some(mode) = input.deployment_mode {
         return Err(invalid(format!(
-            "Hearth does not support the deployment mode {mode}."
+            "Hearth does not support the deployment mode {mode}. To revert drift, deploy a change of the property, or set it with its service's API."
         )));
     }
     let found = find(cx, &name).await?.filter(|stack| !stack.is_deleted());
@@ -41,6 +43,7 @@ pub(crate) async fn create_change_set(
         role_arn: input.role_arn,
         notification_arns: input.notification_ar_ns.unwrap_or_default(),
         on_failure: input.on_stack_failure,
+        disable_rollback: disables_rollback(input.deployment_config.as_ref()),
         ..StackSettings::default()
     };
     let stack = target(cx, found, is_creation, &name, &set, &settings)?;
@@ -406,8 +409,9 @@ pub(crate) async fn execute_change_set(
     operation.target.stack_outputs =
         stack_outputs::read(cx, role_of(set, &stack), &stack, &template, &set.target).await?;
     let on_failure = set.settings.on_failure.clone();
-    operation.disable_rollback =
-        input.disable_rollback == Some(true) || on_failure.as_deref() == Some("DO_NOTHING");
+    operation.disable_rollback = input.disable_rollback == Some(true)
+        || on_failure.as_deref() == Some("DO_NOTHING")
+        || set.settings.disable_rollback;
     set_execution_status(cx, &found.name, "EXECUTE_IN_PROGRESS").await?;
     let started = begin(cx, &stack, operation, |stack| {
         stack.change_set = Some(set.id.clone());

@@ -9,8 +9,8 @@ use crate::documents::{
 };
 use crate::model::{
     CancelUpdateStackInput, ContinueUpdateRollbackInput, ContinueUpdateRollbackOutput,
-    CreateStackInput, CreateStackOutput, DeleteStackInput, RollbackStackInput, RollbackStackOutput,
-    UpdateStackInput, UpdateStackOutput, UpdateTerminationProtectionInput,
+    CreateStackInput, CreateStackOutput, DeleteStackInput, DeploymentConfig, RollbackStackInput,
+    RollbackStackOutput, UpdateStackInput, UpdateStackOutput, UpdateTerminationProtectionInput,
     UpdateTerminationProtectionOutput, codes,
 };
 use crate::names::check_stack;
@@ -90,6 +90,14 @@ pub(crate) fn operation(cx: &Context, kind: OperationKind, token: Option<String>
     }
 }
 
+/// Whether a failed operation stays as it is. That is the default of express mode, on which CDK relies.
+pub(crate) fn disables_rollback(config: Option<&DeploymentConfig>) -> bool {
+    config.is_some_and(|config| {
+        let is_express = config.mode.as_deref() == Some("EXPRESS");
+        config.disable_rollback.unwrap_or(is_express)
+    })
+}
+
 pub(crate) async fn create_stack(
     cx: &Context,
     input: CreateStackInput,
@@ -134,8 +142,9 @@ pub(crate) async fn create(
     let on_failure = input.on_failure;
     let mut operation = operation(cx, OperationKind::Create, input.client_request_token);
     operation.target = prepared.store(cx, &unique).await?;
-    operation.disable_rollback =
-        input.disable_rollback == Some(true) || on_failure.as_deref() == Some("DO_NOTHING");
+    operation.disable_rollback = input.disable_rollback == Some(true)
+        || on_failure.as_deref() == Some("DO_NOTHING")
+        || disables_rollback(input.deployment_config.as_ref());
     let root = match parent {
         Some(parent) => {
             let outer = find(cx, parent)
@@ -266,7 +275,8 @@ pub(crate) async fn update(
         return Err(invalid("No updates are to be performed.").with_reason(crate::NO_UPDATES));
     }
     let mut operation = operation(cx, OperationKind::Update, input.client_request_token);
-    operation.disable_rollback = input.disable_rollback == Some(true);
+    operation.disable_rollback =
+        input.disable_rollback == Some(true) || disables_rollback(input.deployment_config.as_ref());
     operation.target = prepared.store(cx, stack.unique()).await?;
     begin(cx, &stack, operation, |stack| {
         if input.role_arn.is_some() {

@@ -549,3 +549,23 @@ def test_ssm_parameters_are_read_with_the_role_of_the_stack(cluster, name):
     changes = deployer.create_change_set(**request, ChangeSetName="c")["Id"]
     assert root.describe_change_set(ChangeSetName=changes)["Parameters"][0]["ResolvedValue"] == "read"
     root.delete_stack(StackName=name)
+
+
+@pytest.mark.parametrize("is_change_set", [False, True])
+@pytest.mark.parametrize(
+    ("config", "status"),
+    [
+        ({"Mode": "STANDARD"}, "ROLLBACK_COMPLETE"),
+        ({"Mode": "STANDARD", "DisableRollback": True}, "CREATE_FAILED"),
+        ({"Mode": "EXPRESS"}, "CREATE_FAILED"),
+        ({"Mode": "EXPRESS", "DisableRollback": False}, "ROLLBACK_COMPLETE"),
+    ],
+)
+def test_the_deployment_mode_decides_about_a_rollback(stack, name, config, status, is_change_set):
+    request = {"StackName": name, "TemplateBody": json.dumps(of(B=broken())), "DeploymentConfig": config}
+    if is_change_set:
+        stack.id = stack.calls.create_change_set(**request, ChangeSetName="c", ChangeSetType="CREATE")["StackId"]
+        stack.calls.execute_change_set(StackName=name, ChangeSetName="c")
+    else:
+        stack.id = stack.calls.create_stack(**request)["StackId"]
+    assert stack.settled() == status

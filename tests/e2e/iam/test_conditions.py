@@ -306,6 +306,11 @@ def test_restrictions_of_a_stack_that_are_not_enforced_are_rejected(root, name):
     for members in (
         {"ResourceTypes": ["AWS::SNS::Topic"]},
         {"StackPolicyBody": policy(deny("Update:*", Principal="*"))},
+        {
+            "RollbackConfiguration": {
+                "RollbackTriggers": [{"Arn": "arn:aws:cloudwatch:::alarm:a", "Type": "AWS::CloudWatch::Alarm"}]
+            }
+        },
     ):
         assert (
             "does not enforce"
