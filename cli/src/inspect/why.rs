@@ -156,7 +156,7 @@ fn not_found(args: &WhyArgs) -> String {
              - It belongs to another account, or your policies do not allow its function.\n\
              `hearth why --function NAME` explains the latest failure of a function."
         ),
-        (None, Some(name)) => format!("no failure of a function {name:?} is recorded. A logical id works while its stack exists, and a name must be complete. `hearth top` shows the active functions."),
+        (None, Some(name)) => format!("no failure of a function {name:?} is recorded. To explain a success, give its request id. If it has failed, check the name: it must be complete, and a logical id works only while its stack exists."),
         (None, None) => "no failure is recorded for the functions that you may see. To explain a success, give its request id, which the function's log shows.".to_owned(),
     }
 }
