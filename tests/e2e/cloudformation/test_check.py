@@ -169,6 +169,32 @@ def test_check_names_each_difference_with_its_line(tmp_path):
     assert done.returncode == 1 and "is not a template" in done.stderr
 
 
+@pytest.mark.parametrize("wrong", [att("Queue", "Colour"), att("Absent"), ref("Absent"), {"Fn::Sub": "${Absent.Arn}"}])
+@pytest.mark.parametrize("section", ["Resources", "Outputs"])
+def test_a_wrong_reference_is_reported_where_it_is_used(tmp_path, section, wrong):
+    template = {"Resources": {"Queue": QUEUE, "Right": parameter(att("Queue"))}, "Outputs": {}}
+    template[section]["User"] = parameter(wrong) if section == "Resources" else {"Value": wrong}
+    file = write(tmp_path / "t.json", template)
+    lines = file.read_text().splitlines()
+    assert {(one["resource"], lines[one["line"] - 1].strip()) for one in findings(file)} == {("User", '"User": {')}
+
+
+def test_code_that_is_not_built_yet_is_a_step_and_no_rejection(tmp_path):
+    code = {"Runtime": "python3.13", "Handler": "app.handler"}
+    template = {
+        "Transform": "AWS::Serverless-2016-10-31",
+        "Globals": {"Function": {**code, "CodeUri": "shared"}},
+        "Resources": {"Own": resource("Serverless::Function", CodeUri="build/own.zip")},
+    }
+    file = write(tmp_path / "t.json", template)
+    assert summarize(findings(file)) == [("Globals", "different"), ("Own", "different")]
+
+    (tmp_path / "shared").mkdir()
+    (tmp_path / "build").mkdir()
+    (tmp_path / "build/own.zip").write_bytes(b"PK\xff")
+    assert findings(file) == []
+
+
 def test_the_last_line_has_the_options_with_which_the_check_passes(tmp_path):
     resources = {
         "Role": ROLE,
@@ -216,7 +242,7 @@ def test_a_guess_causes_no_rejection_and_hides_none(tmp_path):
         ("Logs", "different"),
     ]
     for finding, needed in zip(
-        found[-4:], ["shared-url", "Url of the stack shared", "/no/such", "the default of Group"]
+        found[-4:], ["shared-url", "Url of the stack shared in eu-west-1", "/no/such", "the default of Group"]
     ):
         assert needed in finding["message"]
     assert ("Rule", "rejected") in summarize(findings("--parameter", "Schedule=often", file))

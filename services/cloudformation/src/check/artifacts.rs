@@ -1,6 +1,7 @@
 //! Does for a dry run what `sam package` does for a deployment. Documents that are local files are
 //! uploaded. All code is replaced by one small archive, because no function runs.
 
+use std::io::ErrorKind::NotFound;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -75,7 +76,7 @@ pub(super) async fn package(
     }
     packager.package_includes(RESOURCES, &mut root);
     if let Some(globals) = root.get_mut("Globals") {
-        replace_sam_code(globals);
+        packager.replace_sam_code("Globals", globals);
     }
 
     for document in packager.documents {
@@ -188,7 +189,26 @@ impl Packager<'_> {
                 self.globals.get(sam_kind).unwrap_or(&Value::Null),
             );
         }
-        replace_sam_code(&mut resource["Properties"]);
+        self.replace_sam_code(name, &mut resource["Properties"]);
+    }
+
+    /// Replaces local paths of code, which SAM's translator rejects, and reports the missing ones.
+    fn replace_sam_code(&self, name: &str, value: &mut Value) {
+        for (property, member) in value.as_object_mut().into_iter().flatten() {
+            if SAM_CODE.contains(&property.as_str())
+                && let Some(path) = local_path(self.report.file, member)
+            {
+                // This is no rejection, because a build may still write the code.
+                if (self.request.read)(&path).is_err_and(|error| error.kind() == NotFound) {
+                    let message = format!(
+                        "Its {property} {member} does not exist. Build the code first, or correct the path."
+                    );
+                    self.report.add(name, Verdict::Different, &message);
+                }
+                *member = format!("s3://{BUCKET}/{CODE_KEY}").into();
+            }
+            self.replace_sam_code(name, member);
+        }
     }
 
     /// Points each `AWS::Include` at its upload, and removes the transforms that cannot run.
@@ -246,17 +266,6 @@ fn add_default_code(properties: &mut Map<String, Value>, globals: &Value) {
         properties.entry("ImageUri").or_insert("image".into());
     } else if !properties.contains_key("InlineCode") && globals.get("CodeUri").is_none() {
         properties.entry("CodeUri").or_insert(".".into());
-    }
-}
-
-/// Replaces local paths of code, which SAM's translator rejects.
-fn replace_sam_code(value: &mut Value) {
-    let is_local = |path: &Value| path.as_str().is_some_and(|path| !path.contains("://"));
-    for (name, member) in value.as_object_mut().into_iter().flatten() {
-        if SAM_CODE.contains(&name.as_str()) && is_local(member) {
-            *member = format!("s3://{BUCKET}/{CODE_KEY}").into();
-        }
-        replace_sam_code(member);
     }
 }
 

@@ -309,7 +309,12 @@ impl ResolveContext for AssumingScope<'_> {
 
     fn stack_output(&self, reference: &OutputReference) -> Result<Value, ResolveError> {
         self.used.borrow_mut().insert(reference.output.clone());
-        self.imports.borrow_mut().insert(reference.to_string());
+        // A check does not know the region of the user's cluster.
+        let needed = match &reference.region {
+            Some(region) => format!("{reference} in {region}, which must be the cluster's region"),
+            None => reference.to_string(),
+        };
+        self.imports.borrow_mut().insert(needed);
         Ok(assumed_value(self.known.account, &reference.output).into())
     }
 

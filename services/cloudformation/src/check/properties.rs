@@ -208,7 +208,7 @@ impl DryRun<'_> {
         }
 
         for value in scope.imports.take() {
-            let message = format!("It needs the {value}, so its stack must exist first.");
+            let message = format!("It needs the {value}. The other stack must exist first.");
             self.report.push(
                 self.report
                     .finding(section, name, Verdict::Different, &message),

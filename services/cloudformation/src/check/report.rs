@@ -166,8 +166,8 @@ impl<'a> Report<'a> {
         self.push(self.finding(section, section, verdict, message));
     }
 
-    /// Adds an error of a transform or of the template's validation, at the resource with the wrong
-    /// reference, or else at the first one that it names.
+    /// Adds an error of a transform or of the template's validation, at the resource or output with
+    /// the wrong reference, or else at the first resource that it names.
     ///
     /// # Errors
     /// The error itself, if it is not the template's fault.
@@ -180,14 +180,19 @@ impl<'a> Report<'a> {
         let is_wrong = |(name, attribute): &(String, Option<String>)| {
             let is_declared = declared.contains_key(name)
                 || self.original.section("Parameters").contains_key(name);
-            has(name) && attribute.as_deref().map_or(!is_declared, has)
+            // A resource that SAM generates is not declared, and yet is defined.
+            let is_missing = !is_declared && (attribute.is_none() || has("undefined"));
+            has(name) && (is_missing || attribute.as_deref().is_some_and(has))
         };
-        let mut resources = self.original.resources();
-        let user = resources.find(|one| references(one.properties()).iter().any(is_wrong));
+        let user = [RESOURCES, "Outputs"].into_iter().find_map(|section| {
+            let mut entries = self.original.section(section).iter();
+            let (name, _) = entries.find(|(_, entry)| references(entry).iter().any(is_wrong))?;
+            Some((section, name.as_str()))
+        });
         let mut named = words(message).filter(|word| declared.contains_key(*word));
-        let name = user.map(|one| one.name).or_else(|| named.clone().next());
+        let place = user.or_else(|| Some((RESOURCES, named.clone().next()?)));
 
-        let is_left_out = match name {
+        let is_left_out = match place {
             Some(_) => named.any(|name| self.is_incomplete(name)) || self.is_incomplete(RESOURCES),
             None => !self.incomplete.borrow().is_empty(),
         };
@@ -196,7 +201,8 @@ impl<'a> Report<'a> {
         } else {
             Verdict::Unchecked
         };
-        self.add(name.unwrap_or(RESOURCES), verdict, message);
+        let (section, name) = place.unwrap_or((RESOURCES, RESOURCES));
+        self.push(self.finding(section, name, verdict, message));
         Ok(())
     }
 
