@@ -46,6 +46,19 @@ def test_an_output_is_read_at_each_update_and_locks_nothing(api, name):
     assert [producer.delete(), consumer.delete()] == ["DELETE_COMPLETE"] * 2
 
 
+def test_a_nested_stack_and_a_template_of_sam_read_outputs(cluster, api, name):
+    Stack(api, f"{name}-data").expect(producing("first"), CREATED)
+    api("s3").create_bucket(Bucket=name)
+    api("s3").put_object(Bucket=name, Key="child", Body=json.dumps(consuming(StackName=f"{name}-data")))
+    child = resource("CloudFormation::Stack", TemplateURL=f"{cluster.info['endpoint']}/{name}/child")
+    parent = Stack(api, name)
+    parent.expect({"Transform": "AWS::Serverless-2016-10-31", **consuming({"Child": child})}, CREATED)
+
+    nested = Stack(api, parent.ids()["Child"].split("/")[1])
+    nested.id = parent.ids()["Child"]
+    assert [value_of(api, parent), value_of(api, nested)] == ["is first"] * 2
+
+
 def test_a_change_set_reads_outputs_when_it_is_executed(api, name):
     calls, consumer = api("cloudformation"), Stack(api, name)
     request = {"StackName": name, "ChangeSetName": "c"}
