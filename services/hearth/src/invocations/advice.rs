@@ -254,15 +254,20 @@ fn memory_pause(record: &InvocationRecord) -> Option<Advice> {
 fn cpu_throttle(record: &InvocationRecord) -> Option<Advice> {
     let cpu_us = record.sandbox.as_ref()?.cpu_us?;
     let memory_mb = record.function.memory_mb;
+    let throttle_us = record.phases.cpu_throttle_us;
+    // A handler that needs almost no CPU still waits if the sandbox has just used its share.
+    let symptom = if cpu_us < 1_000 {
+        format!("The handler waited {} for CPU", duration(throttle_us))
+    } else {
+        let elapsed = duration(record.phases.run_us + throttle_us);
+        format!("{} of CPU took {elapsed}", duration(cpu_us))
+    };
     let text = format!(
-        "{} of CPU took {}: at {memory_mb} MB this function gets {} % of a core. More memory \
-         gives more CPU, and {MEMORY_PER_VCPU_MIB} MB is one core.",
-        duration(cpu_us),
-        duration(record.phases.run_us + record.phases.cpu_throttle_us),
+        "{symptom}: at {memory_mb} MB this function gets {} % of a core. More memory gives more \
+         CPU, and {MEMORY_PER_VCPU_MIB} MB is one core.",
         memory_mb * 100 / MEMORY_PER_VCPU_MIB,
     );
-    is_notable(record, record.phases.cpu_throttle_us)
-        .then(|| advice("CpuThrottle", "Warning", text))
+    is_notable(record, throttle_us).then(|| advice("CpuThrottle", "Warning", text))
 }
 
 /// Warns about a success that was close to a limit.
@@ -456,6 +461,8 @@ mod tests {
         assert!(
             throttled.starts_with("100 ms of CPU took 2.1 s: at 128 MB this function gets 7 %")
         );
+        let [indebted] = texts(run(400, 200_000), 400).try_into().unwrap();
+        assert!(indebted.starts_with("The handler waited 200 ms for CPU: at 128 MB"));
         let [waiting] = texts(run(2_100_000, 0), 100_000).try_into().unwrap();
         assert!(waiting.starts_with("For 2.0 s the handler neither"));
         assert!(texts(run(30_000, 0), 1_000).is_empty());
