@@ -151,8 +151,7 @@ def show_console(cluster):
     say("done. To run a cluster of your own:")
     print(f"  sudo {executable} up")
     if not sys.stdout.isatty():
-        say("the console. This is no terminal, so the cluster stops now; on a terminal it stays up")
-        print(f"  {cluster.console_link()}")
+        say("this is no terminal, so the cluster stops now. On a terminal it stays up, with a link to the console")
         return
     say("this cluster stays up, with light traffic. Ctrl-C stops and deletes it. In another terminal, try:")
     for command in ("top", "why", "console"):
