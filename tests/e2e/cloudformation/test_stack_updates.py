@@ -35,9 +35,11 @@ SELECTED = [kind for kind in CASES if re.search(os.environ.get("HEARTH_STACK_TYP
 
 def exercise(api, number, case):
     """Takes all steps for one type, and returns the differences."""
-    problems, stack = [], Stack(api, f"s{number}u")
+    # `observe` masks a stack's name, so the name must be too long to occur in a random suffix.
+    prefix = f"case{number}"
+    problems, stack = [], Stack(api, f"{prefix}u")
     fresh = {}
-    for state, one in {FIRST: Stack(api, f"s{number}a"), SECOND: Stack(api, f"s{number}b"), BASE: stack}.items():
+    for state, one in {FIRST: Stack(api, f"{prefix}a"), SECOND: Stack(api, f"{prefix}b"), BASE: stack}.items():
         declared = template(case, state)
         if state == FIRST:
             declared["Conditions"] = {"Keep": {"Fn::Equals": [1, 1]}}
