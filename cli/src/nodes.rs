@@ -198,6 +198,7 @@ pub(crate) async fn execute(
     let call = encode_request(request);
     let response = with_deadline(ControlClient::new(channel).execute(call), DEADLINE)
         .await
+        .map_err(|status| anyhow::anyhow!("{}", status.message()))
         .context("calling a controller")?;
     Ok(decode_response(response.get_ref())?)
 }

@@ -21,13 +21,13 @@ use hearth_core::control::{ControlReply, ControlRequest};
 use hearth_core::error::{ErrorCode, Result};
 use hearth_core::ids::{AccountId, MonotonicMs};
 use hearth_core::store::DocumentQuery;
-use hearth_node::grpc::{ClusterChannel as Channel, with_deadline};
+use hearth_node::grpc::{ClusterChannel as Channel, is_no_response, with_deadline};
 use hearth_node::{NodeEnv, telemetry};
 use hearth_proto::convert::{decode_response, encode_request};
 use hearth_proto::internal::v1 as pb;
 use pb::catalog_client::CatalogClient;
 use pb::control_client::ControlClient;
-use tonic::{Code, Status};
+use tonic::Status;
 use tracing::{Span, info, warn};
 
 use crate::batcher::{Batcher, TaskSet};
@@ -590,12 +590,6 @@ fn written_account(request: &ControlRequest) -> Option<&AccountId> {
         | ControlRequest::ListUnbackedReservations { .. }
         | ControlRequest::ClusterStatus => None,
     }
-}
-
-/// Whether a status means that the controller did not respond: a timeout or a transport error.
-/// Transport errors have a `source`, whereas errors that a controller returned have none.
-pub(crate) fn is_no_response(status: &Status) -> bool {
-    status.code() == Code::DeadlineExceeded || std::error::Error::source(status).is_some()
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 //! (cluster check, deadline, bounded retry).
 //!
 //! Services and messages are in `hearth-proto`. The map from errors to codes is in
-//! `proto/src/status.rs`. This module itself returns a code only for an exceeded deadline, a peer
-//! of another cluster and a caller without permission.
+//! `proto/src/status.rs`. This module itself returns a code only for an exceeded deadline, a broken
+//! connection, a peer of another cluster and a caller without permission.
 
 mod batching;
 mod channel;
@@ -14,6 +14,7 @@ mod pings;
 mod retry;
 mod server;
 
+use std::error::Error;
 use std::future::Future;
 use std::time::Duration;
 
@@ -27,20 +28,30 @@ pub use cluster::{
 pub use observe::add_trace_context;
 pub use retry::retry;
 pub use server::{Membership, Server, ServerOptions};
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// The maximum HTTP/2 frame size, in bytes. It is larger than HTTP/2's default of 16 KiB so that a
 /// payload chunk fits into one frame, and thus into one write.
 pub(crate) const FRAME_MAX_BYTES: u32 = 128 << 10;
 
-/// Cancels a call that takes longer than `limit`. The caller does not learn how much of the work
-/// was done by then.
+/// Cancels a call that takes longer than `limit`.
+///
+/// # Errors
+/// The peer's own status, `DeadlineExceeded`, or `Unavailable` if the connection failed. In the last
+/// two cases [`is_no_response`] is true, and the caller does not learn how much of the work was done.
 pub async fn with_deadline<T>(
     call: impl Future<Output = Result<T, Status>>,
     limit: Duration,
 ) -> Result<T, Status> {
     match tokio::time::timeout(limit, call).await {
-        Ok(response) => response.map_err(with_root_cause),
+        Ok(response) => response.map_err(|status| {
+            // tonic gives these codes to a connection that breaks, even if its server only restarts.
+            let code = match status.code() {
+                Code::Internal | Code::Unknown | Code::Cancelled => Code::Unavailable,
+                other => other,
+            };
+            transport_status(code, status)
+        }),
         Err(_) => Err(Status::deadline_exceeded(format!(
             "no response within {} ms",
             limit.as_millis()
@@ -52,20 +63,29 @@ pub async fn with_deadline<T>(
 /// problem with a connection. The innermost cause names the problem, such as a rejected certificate
 /// or a refused connection.
 pub fn with_root_cause(status: Status) -> Status {
-    let mut cause = std::error::Error::source(&status);
-    let mut innermost = None;
-    while let Some(error) = cause {
-        innermost = Some(error.to_string());
-        cause = error.source();
-    }
-    match innermost {
-        Some(reason) if !status.message().contains(&reason) => {
-            let message = format!("{}: {reason}", status.message());
-            let (details, metadata) = (status.details().to_vec(), status.metadata().clone());
-            Status::with_details_and_metadata(status.code(), message, details.into(), metadata)
-        }
-        _ => status,
-    }
+    transport_status(status.code(), status)
+}
+
+/// Whether a status means that the peer did not respond: a timeout or a transport error. Transport
+/// errors have a `source`, whereas errors that a peer returned have none.
+pub fn is_no_response(status: &Status) -> bool {
+    status.code() == Code::DeadlineExceeded || status.source().is_some()
+}
+
+/// Returns a transport error with this code, and its innermost cause in both the message and the
+/// `source`. Any other status is returned unchanged.
+fn transport_status(code: Code, status: Status) -> Status {
+    let causes = std::iter::successors(status.source(), |&cause| cause.source());
+    let Some(cause) = causes.last().map(ToString::to_string) else {
+        return status;
+    };
+    let message = match status.message() {
+        message if message.contains(&cause) => message.to_owned(),
+        message => format!("{message}: {cause}"),
+    };
+    let mut transport = Status::new(code, message);
+    transport.set_source(Box::<dyn Error + Send + Sync>::from(cause).into());
+    transport
 }
 
 /// Converts a window or frame size to the `u32` that HTTP/2 settings use.
@@ -85,11 +105,10 @@ mod tests {
 
     use async_trait::async_trait;
     use parking_lot::Mutex;
-    use tokio::io::DuplexStream;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
     use tokio::task::JoinHandle;
     use tokio_util::sync::CancellationToken;
     use tonic::service::Routes;
-    use tonic::{Code, Status};
     use tonic_health::pb::HealthCheckRequest;
     use tonic_health::pb::health_client::HealthClient;
 
@@ -147,6 +166,7 @@ mod tests {
             .expect_err("of another cluster");
         assert_eq!(rejected.code(), Code::FailedPrecondition);
         assert!(rejected.message().contains("`c1`"), "{rejected}");
+        assert!(!is_no_response(&rejected));
     }
 
     #[tokio::test]
@@ -176,6 +196,51 @@ mod tests {
             .await
             .expect_err("nobody listens");
         assert_eq!(error.code(), Code::Unavailable);
+        assert!(is_no_response(&error), "{error}");
+    }
+
+    #[tokio::test]
+    async fn each_way_to_break_a_connection_is_unavailable_and_no_response() {
+        // The frames of RFC 9113, section 6. A client's first call has the stream 1.
+        const SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0];
+        let go_away = |code| vec![0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, code];
+        let reset = |code| vec![0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, code];
+        // NO_ERROR, PROTOCOL_ERROR, INTERNAL_ERROR, REFUSED_STREAM and CANCEL.
+        let frames = [0, 1, 2, 7, 8].map(|code| [go_away(code), reset(code)]);
+
+        for frame in frames.into_iter().flatten().chain([Vec::new()]) {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let addr = listener.local_addr().unwrap();
+            let server = async {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                stream.read_exact(&mut [0; 24]).await.unwrap();
+                stream.write_all(SETTINGS).await.unwrap();
+                // Read frames up to the call's HEADERS.
+                let mut header = [0; 9];
+                while header[3] != 1 {
+                    stream.read_exact(&mut header).await.unwrap();
+                    let length = u16::from_be_bytes([header[1], header[2]]);
+                    let mut payload = vec![0; length.into()];
+                    stream.read_exact(&mut payload).await.unwrap();
+                }
+                stream.write_all(&frame).await.unwrap();
+                stream.shutdown().await.unwrap();
+                stream
+            };
+            let identity = of("c1");
+            let (_stream, response) = tokio::join!(server, call(addr, &identity));
+            let status = response.expect_err("no response");
+            assert_eq!(status.code(), Code::Unavailable, "{frame:?}: {status}");
+            assert!(is_no_response(&status), "{frame:?}: {status}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_error_of_the_peer_keeps_its_code() {
+        let failure = std::future::ready(Err::<(), _>(Status::internal("a bug")));
+        let status = with_deadline(failure, LONG).await.unwrap_err();
+        assert_eq!((status.code(), status.message()), (Code::Internal, "a bug"));
+        assert!(!is_no_response(&status));
     }
 
     #[tokio::test]

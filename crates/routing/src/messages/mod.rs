@@ -15,7 +15,7 @@ use hearth_kit::messages::{
     LeaseRequest, LeaseSource, MessageChange, MessageOptions, MessagePhase, MessageStep, Messages,
     OutgoingMessage, QueueCounts, QueueLease, SendReceipt, Target,
 };
-use hearth_node::grpc::ClusterChannel as Channel;
+use hearth_node::grpc::{ClusterChannel as Channel, is_no_response};
 use hearth_proto::internal::v1 as pb;
 use hearth_proto::status::from_status;
 use pb::message_log_client::MessageLogClient;
@@ -517,7 +517,7 @@ fn millis(duration: Duration) -> u32 {
 /// Whether another controller, or the same one later, may respond differently. A connection that
 /// breaks can give any code, such as `Internal`.
 fn is_retryable(status: &Status) -> bool {
-    crate::controllers::is_no_response(status)
+    is_no_response(status)
         || !matches!(
             status.code(),
             Code::AlreadyExists | Code::ResourceExhausted | Code::InvalidArgument | Code::Internal
