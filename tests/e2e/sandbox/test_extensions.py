@@ -78,6 +78,10 @@ if MODE == "init-error":
     said(posted=call("POST", BASE + "init/error", '{"errorMessage": "m"}', Lambda_Extension_Identifier=ID,
                      Lambda_Extension_Function_Error_Type="Extension.NoConfig")[0])
     sys.exit(1)
+arrivals, invocations = {"platform.runtimeDone": threading.Semaphore(0), "platform.report": threading.Semaphore(0)}, 0
+def count(event):
+    if event["type"] in arrivals:
+        arrivals[event["type"]].release()
 if MODE == "telemetry":
     class Take(http.server.BaseHTTPRequestHandler):
         def do_POST(self):
@@ -85,6 +89,7 @@ if MODE == "telemetry":
                 print("EVENT " + json.dumps(event), flush=True)
                 with open("/tmp/said", "a") as file:
                     file.write(json.dumps({"event": event}) + "\n")
+                count(event)
             self.send_response(200)
             self.send_header("Content-Length", "0")
             self.end_headers()
@@ -104,6 +109,7 @@ if MODE == "tcp":
             connection = listener.accept()[0]
             for line in connection.makefile("rb"):
                 print("EVENT " + line.decode().rstrip("\n"), flush=True)
+                count(json.loads(line))
             connection.close()
     threading.Thread(target=take, daemon=True).start()
     said(subscribed=call("PUT", "/2022-07-01/telemetry", json.dumps({
@@ -149,10 +155,15 @@ while True:
     said(status=status, event=event, event_id=headers.get("Lambda-Extension-Event-Identifier"))
     if event["eventType"] == "SHUTDOWN":
         if MODE in ("telemetry", "tcp"):
-            time.sleep({"telemetry": 0.3, "tcp": 0.8}[MODE])
+            for _ in range(invocations):
+                arrivals["platform.report"].acquire()
         if MODE == "deaf":
             time.sleep(600)
         sys.exit(0)
+    invocations += 1
+    if MODE == "telemetry":
+        # The request for the next event lets the sandbox freeze, and then it receives nothing more.
+        arrivals["platform.runtimeDone"].acquire()
     if MODE == "post":
         time.sleep(0.7)
         said(done=event["requestId"])
