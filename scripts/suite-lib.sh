@@ -5,8 +5,8 @@
 #   SCRATCH   a folder that is deleted after the suite
 #   RUNTIMES_NEEDED  the runtimes of the suite's needs
 
-# The tests mostly wait, so one more runs at a time than there are cores. The clusters of an end-to-end test need up to 4 GB.
-TEST_JOBS=${TEST_JOBS:-$(awk -v jobs=$((JOBS + 1)) '/^MemTotal:/ { fit = $2 < 12e6 ? 3 : int($2 / 4e6); print (fit < jobs ? fit : jobs) }' /proc/meminfo)}
+# The tests mostly wait, so two more run at a time than there are cores. The clusters of an end-to-end test need up to 4 GB.
+TEST_JOBS=${TEST_JOBS:-$(awk -v jobs=$((JOBS + 2)) '/^MemTotal:/ { fit = $2 < 12e6 ? 3 : int($2 / 4e6); print (fit < jobs ? fit : jobs) }' /proc/meminfo)}
 
 # These exist only where the machine's own programs are missing or too old.
 PATH=$PWD/target/tools/node-26/bin:$PWD/target/tools/java-25/bin:$PATH:$PWD/target/tools/go/bin
