@@ -2,7 +2,7 @@
 of the resource's failure. If Hearth lacks a setting, the reason names a placeholder with which the stack deploys.
 
 Each leaf of a type's schema gets a stack of its own (`property_probes.py`), and each value of a short enum too. The
-suite `e2e` has four types, and `make test SUITE=stacks` has all. HEARTH_STACK_TYPES selects types by a regular
+suite `e2e` has three types, and `make test SUITE=stacks` has all. HEARTH_STACK_TYPES selects types by a regular
 expression."""
 
 import collections
@@ -20,7 +20,7 @@ from support.property_values import ACCESS_POINT, ESSENTIAL, INVALID, OBJECTS, U
 from support.stack_cases import resource
 from support.stacks import SCHEMAS, Services, Stack, create_shared, is_replacing
 
-DEFAULT_TYPES = "Cognito::UserPool$|Logs::MetricFilter|Kinesis::Stream"
+DEFAULT_TYPES = "Logs::MetricFilter|Kinesis::Stream"
 SELECTED = [kind for kind in ALL_CASES if re.search(os.environ.get("HEARTH_STACK_TYPES", DEFAULT_TYPES), kind)]
 Outcome = collections.namedtuple("Outcome", "verdict reason")
 ACCEPTED = ("works", "ignored", "placeholder", "essential", "invalid", "unreported")
