@@ -79,7 +79,7 @@ if MODE == "init-error":
                      Lambda_Extension_Function_Error_Type="Extension.NoConfig")[0])
     sys.exit(1)
 arrivals, invocations = {"platform.runtimeDone": threading.Semaphore(0), "platform.report": threading.Semaphore(0)}, 0
-def count(event):
+def record_arrival(event):
     if event["type"] in arrivals:
         arrivals[event["type"]].release()
 if MODE == "telemetry":
@@ -89,7 +89,7 @@ if MODE == "telemetry":
                 print("EVENT " + json.dumps(event), flush=True)
                 with open("/tmp/said", "a") as file:
                     file.write(json.dumps({"event": event}) + "\n")
-                count(event)
+                record_arrival(event)
             self.send_response(200)
             self.send_header("Content-Length", "0")
             self.end_headers()
@@ -109,7 +109,7 @@ if MODE == "tcp":
             connection = listener.accept()[0]
             for line in connection.makefile("rb"):
                 print("EVENT " + line.decode().rstrip("\n"), flush=True)
-                count(json.loads(line))
+                record_arrival(json.loads(line))
             connection.close()
     threading.Thread(target=take, daemon=True).start()
     said(subscribed=call("PUT", "/2022-07-01/telemetry", json.dumps({
