@@ -13,7 +13,7 @@ from botocore.exceptions import ClientError
 
 from support.accounts import accounts, create_account
 from support.harness import Cluster, until
-from support.storage_role import execute
+from support.storage_role import PostgresCluster, execute
 
 MIB = 1 << 20
 KEY = {"id": {"S": "k"}}
@@ -100,7 +100,9 @@ def test_a_quota_covers_buckets_tables_and_streams(cluster):
         assert code in ("QuotaExceeded", "ValidationException") and "quota of 65536 bytes" in message
     assert blue.write_all() == [None] * 3
     red.read_and_delete_all()
-    assert red.put("again", 1000) is None
+    # A node counts PostgreSQL's bytes every second, and a count that began before a deletion holds until the next one.
+    delay = 5 if isinstance(cluster, PostgresCluster) else 0
+    until(lambda: red.put("again", 1000) is None, "the deleted data no longer counts", delay)
 
 
 def test_a_client_cannot_name_the_owner(cluster):
